@@ -62,11 +62,9 @@ pub fn contention_on<const B: usize, const G: usize, const D: usize>(
     wants: impl Fn(GuestId) -> u32,
 ) -> u32 {
     let cores = state.board(board).map_or(0, |it| it.capacity.cores);
-    let demands = there.filter_map(|id| {
-        Some(Demand {
-            vcpus: state.guest(id)?.spec.vcpus,
-            cores: wants(id),
-        })
+    let demands = there.map(|id| Demand {
+        vcpus: state.definition(id).vcpus,
+        cores: wants(id),
     });
     contention(cores, demands)
 }

@@ -29,8 +29,8 @@ quantity! {
     GuestId(u16)
 }
 quantity! {
-    /// A volume's slot in the cluster state.
-    VolumeId(u16)
+    /// The ID of a guest, group or service. Unlike its name and its slot, it never passes to another.
+    Uid(u64)
 }
 quantity! {
     /// Identifies one boot of a board. It is random; zero means unknown.

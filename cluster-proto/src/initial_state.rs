@@ -3,16 +3,15 @@
 
 use core::fmt;
 
-use crate::guest_from_manifest::{
-    default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
-};
+use crate::guest_from_manifest::new_guest;
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::VOTER_SLOTS;
 use crate::manifest::{self, ImageNumber, ManifestView};
+use crate::state::ClusterState;
+use crate::state::groups::Template;
 use crate::state::images::Image;
-use crate::state::records::{Board, Denied, Name, VolumeKind};
-use crate::state::types::Template;
-use crate::state::{ClusterState, Images};
+use crate::state::records::{Board, Denied, Name};
+use crate::state::types::VolumeOptions;
 
 /// Why a manifest makes no cluster state. Whoever packs it asks too, so that a board never has to say so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,28 +93,20 @@ pub fn initial_state<const B: usize, const G: usize, const D: usize>(
         let room = state.images.push(held);
         room.map_err(|_| InitialStateError::Image(at as u16))?;
     }
-    for (at, guest) in manifest.guests().enumerate() {
-        // A manifest has at most 240 guests.
-        add_guest(at as u8, &guest, state)?;
+    for (at, (guest, options)) in (0..).zip(manifest.guests().zip(manifest.volume_options())) {
+        add_guest(at, &guest, &options, state)?;
     }
     add_services(manifest, state)?;
     Ok(state.checksum())
 }
 
-/// Adds volumes' options, the start order, policies, groups and services. Slots were taken in order, so the manifest's
+/// Adds the start order, policies, groups and services. Slots were taken in order, so the manifest's
 /// positions are their ids.
 #[inline(never)] // Keeps their records off the stack while guests are added.
 fn add_services<const B: usize, const G: usize, const D: usize>(
     manifest: &ManifestView<'_>,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<(), InitialStateError> {
-    for (at, options) in (0..)
-        .zip(manifest.volume_options())
-        .filter(|it| !it.1.is_empty())
-    {
-        let set = state.set_volume_options(GuestId(u16::from(at)), &options);
-        set.map_err(|denied| InitialStateError::Disk(at, denied))?;
-    }
     for (at, after) in (0..)
         .zip(manifest.dependencies())
         .filter(|it| !it.1.is_empty())
@@ -132,7 +123,7 @@ fn add_services<const B: usize, const G: usize, const D: usize>(
     debug_assert!(set.is_ok(), "the manifest's parser has checked the range");
     for (at, group) in (0..).zip(manifest.groups()) {
         let guest = group.template;
-        let made = state.create_group(&group.spec, Template::Adopt { guest });
+        let made = state.create_group(&group.spec, Template::Adopt(guest));
         made.map_err(|denied| InitialStateError::Group(at, denied))?;
     }
     for (at, spec) in (0..).zip(manifest.services()) {
@@ -174,52 +165,23 @@ impl Voters {
     }
 }
 
-/// Adds a guest with its disks.
+#[inline(never)]
 fn add_guest<const B: usize, const G: usize, const D: usize>(
     at: u8,
     guest: &manifest::Guest,
+    options: &[VolumeOptions],
     state: &mut ClusterState<B, G, D>,
 ) -> Result<(), InitialStateError> {
-    let digest = |images: &Images<G>, number: ImageNumber| {
-        let image = images.get(usize::from(number.0));
-        image.map(|image| image.digest)
-    };
-    let spec = guest_spec(guest, &|number| digest(&state.images, number));
-    let spec = spec.as_ref().ok_or(InitialStateError::NoImage(at))?;
-    let made = state.create_machine(spec, &guest.machine);
-    let id = GuestId(made.map_err(|denied| InitialStateError::Guest(at, denied))?);
-
-    for disk in &guest.disks {
-        let volume = guest_volume(guest, disk, id, &|number| digest(&state.images, number));
-        let volume = volume.ok_or(InitialStateError::NoImage(at))?;
-
-        match state.create_volume(&volume) {
-            Ok(_) => {}
-            // Two disks over one volume that is only read.
-            Err(Denied::Taken) if volume.kind == VolumeKind::Local => {}
-            Err(denied) => return Err(InitialStateError::Disk(at, denied)),
-        }
-    }
-    if let Some(rules) = replica_rules(guest) {
-        let set = state.set_rules(id, rules);
-        set.map_err(|denied| InitialStateError::Disk(at, denied))?;
-    }
-    // Whoever has another package learns it from the cluster state.
-    let device_spec = device_spec_of(guest);
-    if device_spec != default_device_spec(state.volumes_of(id)) {
-        state.extensions[id.at()].devices = Some(device_spec);
-    }
-    state.extensions[id.at()].stay = guest.stay;
-    state.extensions[id.at()].protection.wanted = guest.protect;
-    let refused = |denied| InitialStateError::Guest(at, denied);
-    let addresses = manifest::addresses_of(&guest.nics);
-    if !addresses.is_empty() {
-        state.set_addresses(id, &addresses, None).map_err(refused)?;
-    }
-    if guest.prefer_apart != 0 {
-        state
-            .set_prefer_apart(id, guest.prefer_apart)
-            .map_err(refused)?;
-    }
-    Ok(())
+    let digest = |number: ImageNumber| Some(state.images.get(number.0.into())?.digest);
+    let new = new_guest(guest, options, &digest).ok_or(InitialStateError::NoImage(at))?;
+    // A manifest has no more guests than the state, so only their disks can lack space.
+    state
+        .create_guest(&new)
+        .map(drop)
+        .map_err(|denied| match denied {
+            Denied::Capacity | Denied::NoBoard if !guest.disks.is_empty() => {
+                InitialStateError::Disk(at, denied)
+            }
+            _ => InitialStateError::Guest(at, denied),
+        })
 }

@@ -3,9 +3,7 @@
 
 use crate::ids::{GuestSet, Span};
 use crate::values::Name;
-use crate::values::devices::{
-    MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_RULES, MAX_NICS, Serial,
-};
+use crate::values::devices::{MAX_DISKS, MAX_GUEST_VOLUMES};
 
 /// Boards that the largest supported cluster may have (board numbers are below this).
 pub const BOARDS_MAX: usize = 64;
@@ -13,7 +11,7 @@ pub const BOARDS_MAX: usize = 64;
 pub const BOARDS: usize = 16;
 /// Voter slots of voters.
 pub const VOTER_SLOTS: usize = 7;
-/// Guests of a cluster, by default.
+/// Guests of a cluster, by default. A pending change counts as one more.
 pub const GUESTS: usize = 240;
 /// The guest slots that every scan of the cluster state covers. Further ones count once they have been used.
 pub const FIRST_GUEST_SLOTS: usize = 64;
@@ -113,13 +111,14 @@ pub const PATH_FRAME: usize = 1_400 - 28;
 pub const NARROW_FRAME: usize = 1_280 - 28;
 /// Bytes of a frame beside what follows the longest head of a message: that one, the frame's header and its tag.
 pub const FRAME_HEADS: usize = 45 + 28 + 16;
-/// The largest encoded log entry in bytes: a guest's description with its command line.
+/// The largest encoded log entry, or item of the cluster state, in bytes.
 pub const MAX_LOG_COMMAND: usize = 1_264;
-/// The longest encoding of one disk in a device spec, in bytes.
-pub(crate) const MAX_DISK_SPEC: usize = 1 + 5 + 2 + Serial::MAX_BYTES;
-/// The most that what a guest has beyond its description can take, in bytes.
-pub const MAX_DEVICE_SPEC: usize =
-    4 + 2 + 6 * MAX_NICS + 2 + MAX_GUEST_DISKS * MAX_DISK_SPEC + 2 + MAX_NICS * MAX_NIC_RULES;
+/// The bytes of a draft that one log entry carries.
+pub const DRAFT_PART_BYTES: usize = 1_024;
+/// The log entries of the longest draft.
+pub const DRAFT_PARTS: usize = 3;
+/// The parts that the cluster state keeps until their drafts are committed: those of three of the longest.
+pub const STAGED_PARTS: usize = 3 * (DRAFT_PARTS - 1);
 /// Bytes of a frame or a record that are left beside the longest head of a message.
 pub const PAYLOAD: usize = MAX_FRAME - 108;
 /// The largest journal record in bytes.

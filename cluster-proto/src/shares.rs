@@ -6,7 +6,7 @@
 
 use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::state::ClusterState;
-use crate::state::records::{Guest, Share};
+use crate::state::records::Share;
 
 /// What a guest may want of its board's cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,13 +50,16 @@ impl Claim {
     }
 }
 
-impl From<&Guest> for Claim {
-    fn from(guest: &Guest) -> Self {
-        Self {
-            vcpus: guest.spec.vcpus,
-            share: guest.share,
-        }
-    }
+/// What a guest claims of its board's cores.
+#[must_use]
+pub fn claim_of<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+) -> Option<Claim> {
+    Some(Claim {
+        share: state.guest(id)?.share,
+        vcpus: state.definition(id).vcpus,
+    })
 }
 
 /// Whether each guest on `board` that has a cap would be sure of as much with guest `id` among them.
@@ -148,12 +151,9 @@ fn claims<const B: usize, const G: usize, const D: usize>(
     (id, share): (GuestId, Share),
     others: GuestSet,
 ) -> impl Iterator<Item = (GuestId, Claim)> {
-    let own = state.guest(id).map(|guest| Claim {
-        share,
-        ..Claim::from(guest)
-    });
+    let own = claim_of(state, id).map(|own| Claim { share, ..own });
     let others = others
         .iter()
-        .filter_map(|other| Some((other, Claim::from(state.guest(other)?))));
+        .filter_map(|other| Some((other, claim_of(state, other)?)));
     others.chain(own.map(|own| (id, own)))
 }

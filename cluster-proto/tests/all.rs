@@ -5,6 +5,7 @@ mod backups;
 mod client;
 mod codec;
 mod conversion;
+mod drafts;
 mod failover_delay;
 mod images;
 mod initial_state;

@@ -1,13 +1,11 @@
 //! Backup records, and the configuration that the cluster keeps.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::limits::{CONFIGURATION_BYTES, PAYLOAD};
-use cluster_proto::state::ClusterState;
-use cluster_proto::state::page::Cursor;
+use cluster_proto::limits::CONFIGURATION_BYTES;
 use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::{Wire, Writer};
 
-use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
+use crate::scene::{DESTINATION, GUEST, SOURCE, Scene, reread};
 
 const RECORD: BackupRecord = BackupRecord {
     since: 1,
@@ -42,18 +40,6 @@ fn refused(why: Denied) -> Outcome {
     Outcome::Refused { why }
 }
 
-/// The state as a reader gets it from a snapshot or journal.
-fn reread(scene: &Scene) -> ClusterState<4, 4, 2> {
-    let (mut state, mut at) = (ClusterState::new(), Cursor::START);
-    while at != Cursor::END {
-        let mut buffer = [0; PAYLOAD];
-        let mut page = Writer::new(&mut buffer);
-        at = scene.0.write_page(at, &mut page);
-        state.read_page(page.bytes()).unwrap();
-    }
-    state
-}
-
 #[test]
 fn a_record_stays_with_its_guest_until_that_is_deleted() {
     let mut scene = Scene::new();
@@ -62,19 +48,16 @@ fn a_record_stays_with_its_guest_until_that_is_deleted() {
     assert_eq!(record(&mut scene, GuestId(3)), refused(Denied::Unknown));
     assert_eq!(scene.0.events.len(), events);
 
-    let mut spec = scene.guest().spec.clone();
-    (spec.name, spec.wanted) = ("shop".try_into().unwrap(), Wanted::Stopped);
-    scene.order(Operation::revise(GUEST, spec.clone(), false));
-    (spec.name, spec.memory_mib) = ("next".try_into().unwrap(), 500);
-    let by = GuestId(scene.0.create_guest(&spec).unwrap());
-    scene.order(Operation::Replace {
-        guest: GUEST,
-        by,
-        now: true,
-    });
+    scene.rename(GUEST, "shop");
+    scene.redefine(GUEST, |it| it.memory_mib = 500);
     scene.fence(SOURCE);
-    let spec = &scene.guest().spec;
-    assert_eq!((spec.name.as_str(), spec.memory_mib), ("shop", 500));
+    assert_eq!(
+        (
+            scene.guest().name.as_str(),
+            scene.0.definition(GUEST).memory_mib
+        ),
+        ("shop", 500)
+    );
     assert_eq!(scene.0.backup_record(GUEST), RECORD);
 
     scene.order(Operation::DeleteGuest { guest: GUEST });
@@ -88,7 +71,7 @@ fn snapshots_have_both() {
     hold(&mut scene, [1; 32], 100, SOURCE);
     record(&mut scene, GUEST);
     keep(&mut scene, [1; 32]);
-    assert_eq!(reread(&scene), scene.0);
+    assert_eq!(reread(&scene.0), scene.0);
     assert_eq!(scene.0.clone(), scene.0);
 }
 
@@ -160,7 +143,7 @@ fn damage_of_the_repository_is_remembered_until_it_is_repaired() {
     for found_at in [u32::MAX, 0] {
         scene.order(Operation::RecordBackupDamage { found_at });
         assert_eq!(scene.0.backup_damage_at, found_at);
-        assert_eq!(reread(&scene), scene.0);
+        assert_eq!(reread(&scene.0), scene.0);
         assert_eq!(scene.0.clone(), scene.0);
     }
 }
@@ -188,7 +171,7 @@ fn a_described_home_stands_for_the_board_that_has_the_local_volume() {
             scene.order(describe(GUEST, board)),
             Outcome::Done { number: 0 }
         );
-        assert_eq!(reread(&scene).current_home(GUEST, DESTINATION), home);
+        assert_eq!(reread(&scene.0).current_home(GUEST, DESTINATION), home);
         assert_eq!(scene.0.current_home(GUEST, BoardId(2)), BoardId(2));
     }
 }

@@ -6,8 +6,8 @@ use cluster_proto::node::{Effect, FrameKey, Node, Setup};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{
-    Board, Capacity, Denied, EventKind, GuestSpec, Membership, Operation, Outcome, RequestId,
-    Wanted,
+    Board, Capacity, Denied, Draft, EventKind, Membership, NO_NUMBER, NewGuest, Operation, Outcome,
+    RequestId,
 };
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::{Party, Recipient};
@@ -64,15 +64,16 @@ fn first(state: &mut ClusterState<4, 8, 8>) {
     state.membership = membership;
 }
 
+fn with_command_line(name: &str, length: usize) -> NewGuest {
+    let mut guest = crate::scene::stopped_guest(name, 128);
+    guest.definition.kernel = [1; 32];
+    guest.definition.command_line = "x".repeat(length).as_str().try_into().unwrap();
+    guest
+}
+
+/// Creates a guest that nearly fills one log entry.
 fn guest(name: &str) -> Operation {
-    Operation::CreateGuest {
-        spec: GuestSpec {
-            wanted: Wanted::Stopped,
-            kernel: [1; 32],
-            command_line: "x".repeat(1_024).as_str().try_into().unwrap_or_default(),
-            ..GuestSpec::new(name.try_into().unwrap_or_default(), 128)
-        },
-    }
+    test_kit::create(with_command_line(name, 800))
 }
 
 impl World {
@@ -216,11 +217,13 @@ fn post(
 #[test]
 fn any_board_passes_an_order_to_the_leader_and_answers_it() {
     let mut world = World::new();
-    let done = Some(Outcome::Done { number: 0 });
+    let longest = with_command_line("web", 1_024);
+    let parts = Draft::Create { guest: longest }.operations(1).unwrap();
+    let outcomes: Vec<_> = parts.into_iter().map(|part| world.order(part)).collect();
     assert_eq!(
-        world.order(guest("web")),
-        done,
-        "the longest description fits"
+        outcomes,
+        [NO_NUMBER, 0].map(|number| Some(Outcome::Done { number })),
+        "a full part fits"
     );
     let taken = Some(Outcome::Refused { why: Denied::Taken });
     assert_eq!(world.order(guest("web")), taken);

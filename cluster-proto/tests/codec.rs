@@ -17,37 +17,70 @@ fn text<const N: usize, L: heapless::LenType>() -> impl Strategy<Value = heaples
         .prop_map(|parts| heapless::String::try_from(parts.concat().as_str()).unwrap_or_default())
 }
 
-fn spec() -> impl Strategy<Value = GuestSpec> {
-    let numbers = (
-        any::<u32>(),
-        any::<u16>(),
-        any::<u8>(),
-        any::<u8>(),
-        any::<u64>(),
-        any::<bool>(),
+fn volume() -> impl Strategy<Value = Volume> {
+    let kind = proptest::sample::select(
+        &[
+            VolumeKind::Local,
+            VolumeKind::Ephemeral,
+            VolumeKind::Replicated,
+        ][..],
     );
-    (text(), numbers, any::<[u8; 6]>(), any::<[u8; 32]>(), text()).prop_map(
-        |(name, numbers, mac, kernel, command_line)| {
-            let (memory_mib, vcpus, priority, apart, allowed, runs) = numbers;
-            GuestSpec {
+    (
+        text(),
+        kind,
+        board(),
+        0u32..3_000_000,
+        any::<([u8; 32], Option<u32>)>(),
+    )
+        .prop_map(
+            |(name, kind, board, size_mib, (image, overlay_mib))| Volume {
                 name,
-                memory_mib,
+                size_mib,
+                image,
+                overlay_mib,
+                ..Volume::new(Default::default(), kind, board)
+            },
+        )
+}
+
+/// A guest whose values are in range about as often as not.
+fn new_guest() -> impl Strategy<Value = NewGuest> {
+    let settings = any::<(u8, u8, u8, u64, bool, bool)>().prop_map(|it| GuestSettings {
+        priority: it.0,
+        apart: it.1,
+        prefer_apart: it.2,
+        allowed: BoardSet(it.3),
+        wanted: if it.4 {
+            Wanted::Running
+        } else {
+            Wanted::Stopped
+        },
+        stay: it.5,
+    });
+    let volumes = proptest::collection::vec(volume(), 0..2);
+    let definition = (
+        0u32..1_200_000,
+        0u16..70,
+        any::<([u8; 32], u8)>(),
+        text(),
+        volumes,
+    )
+        .prop_map(
+            |(memory_mib, vcpus, (kernel, mac), command_line, volumes)| Definition {
                 vcpus,
-                priority,
-                apart,
-                allowed: BoardSet(allowed),
-                wanted: if runs {
-                    Wanted::Running
-                } else {
-                    Wanted::Stopped
-                },
-                mac,
                 kernel,
                 initrd: kernel,
                 command_line,
-            }
-        },
-    )
+                nics: [crate::scene::nic(mac)].into(),
+                volumes: volumes.into_iter().collect(),
+                ..Definition::new(memory_mib)
+            },
+        );
+    (text(), settings, definition).prop_map(|(name, settings, definition)| NewGuest {
+        settings,
+        definition,
+        ..NewGuest::new(name, 0)
+    })
 }
 
 fn board() -> impl Strategy<Value = BoardId> {
@@ -86,7 +119,10 @@ fn capacity() -> impl Strategy<Value = Capacity> {
 
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        spec().prop_map(|spec| Operation::CreateGuest { spec }),
+        (new_guest(), any::<u64>(), any::<prop::sample::Index>()).prop_map(|(guest, id, part)| {
+            part.get(&Draft::Create { guest }.operations(id).unwrap())
+                .clone()
+        }),
         any::<u16>().prop_map(|guest| Operation::DeleteGuest {
             guest: GuestId(guest)
         }),
@@ -139,26 +175,16 @@ fn operation() -> impl Strategy<Value = Operation> {
                 cap,
             }
         }),
-        (
-            text(),
-            any::<u16>(),
-            board(),
-            any::<u32>(),
-            any::<[u8; 32]>()
-        )
-            .prop_map(|(name, guest, board, size_mib, image)| {
-                let kind = VolumeKind::Local;
-                Operation::CreateVolume {
-                    volume: Volume {
-                        name,
-                        guest: GuestId(guest),
-                        kind,
-                        board,
-                        size_mib,
-                        image,
-                    },
-                }
-            }),
+        any::<(u64, u8, u8)>().prop_map(|(draft, number, byte)| {
+            let bytes = [byte; cluster_proto::limits::DRAFT_PART_BYTES].into();
+            Operation::Stage {
+                part: DraftPart {
+                    draft,
+                    number,
+                    bytes,
+                },
+            }
+        }),
         (any::<[u8; 32]>(), any::<u64>(), board(), any::<bool>()).prop_map(
             |(digest, size, board, holds)| Operation::HoldImage {
                 digest,
@@ -323,6 +349,11 @@ proptest! {
     }
 
     #[test]
+    fn a_draft_is_read_as_it_was_written(guest in new_guest()) {
+        same(&Draft::Create { guest })?;
+    }
+
+    #[test]
     fn a_status_is_read_as_it_was_written(status in status()) {
         same(&status)?;
     }
@@ -389,6 +420,7 @@ proptest! {
         // The rings may begin elsewhere; what they hold is the same.
         prop_assert!(state.events.iter().eq(copy.events.iter()));
         prop_assert_eq!(&state.guests, &copy.guests);
+        prop_assert_eq!((&state.definitions, &state.staged), (&copy.definitions, &copy.staged));
     }
 
     #[test]

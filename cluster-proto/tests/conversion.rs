@@ -4,6 +4,7 @@
 use cluster_proto::ids::*;
 use cluster_proto::placement::{Choice, choose, pinned_by_volume};
 use cluster_proto::state::types::*;
+use test_kit::volume;
 
 use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
 
@@ -55,34 +56,16 @@ fn a_local_volume_moves_with_its_guest_and_holds_it_there() {
 fn a_guest_that_is_described_anew_finds_its_volume_where_that_has_moved() {
     for (name, home) in [("data", DESTINATION), ("other", SOURCE)] {
         let mut scene = moved();
-        let by = scene.add("next");
-        scene.order(Operation::Want {
-            guest: by,
-            wanted: Wanted::Stopped,
-        });
-        let known = scene.0.volumes[0].clone().expect("it has one");
-        let name = name.try_into().expect("short");
-        let volume = Volume {
-            name,
-            guest: by,
-            board: SOURCE,
-            ..known
-        };
-        scene.order(Operation::CreateVolume { volume });
-        let replace = |now| Operation::Replace {
-            guest: GUEST,
-            by,
-            now,
-        };
-        assert_eq!(scene.order(replace(false)), DONE);
-        let its = scene.0.volumes[1].as_ref().expect("it was made");
+        let volumes = [volume(name, VolumeKind::Local, SOURCE.0)].into();
+        let describe = |it: &mut Definition| (it.volumes, it.described_home) = (volumes, None);
+        assert_eq!(scene.redefine(GUEST, describe), DONE);
+        let its = &scene.0.pending(GUEST).expect("it runs").volumes[0];
         assert_eq!(scene.0.boards_of(its), BoardSet(home.bit()));
         let replicate = Operation::Replicate {
             guest: GUEST,
             to: THIRD,
         };
         assert_eq!(scene.order(replicate), refused(Denied::Invalid));
-        assert_eq!(scene.order(replace(true)), DONE);
         scene.observe(
             GUEST,
             Observation::Gone {
@@ -111,28 +94,16 @@ fn only_a_copy_that_is_known_to_have_everything_becomes_the_only_one() {
 }
 
 #[test]
-fn a_successor_keeps_one_copy_only_of_a_guest_that_has_ended_and_where_all_data_is() {
-    let replaced = |name: &str, board, has_ended| {
+fn a_change_keeps_one_copy_only_of_a_guest_that_has_ended_and_where_all_data_is() {
+    let replaced = |name: &str, board: BoardId, has_ended| {
         let mut scene = with(VolumeKind::Replicated);
         scene.in_sync(&[SOURCE]);
-        let (by, wanted) = (scene.add("next"), Wanted::Stopped);
-        scene.order(Operation::Want { guest: by, wanted });
-        let volume = Volume {
-            name: name.try_into().expect("short"),
-            guest: by,
-            kind: VolumeKind::Local,
-            board,
-            ..scene.0.volumes[0].clone().expect("it has one")
-        };
-        scene.order(Operation::CreateVolume { volume });
         if has_ended {
             let reason = Reason::Operator;
             scene.observe(GUEST, Observation::Gone { reason });
         }
-        scene.order(Operation::Replace {
-            guest: GUEST,
-            by,
-            now: true,
+        scene.redefine(GUEST, |it| {
+            it.volumes = [volume(name, VolumeKind::Local, board.0)].into()
         })
     };
     assert_eq!(replaced("data", SOURCE, false), refused(Denied::NoData));

@@ -1,12 +1,13 @@
 //! What the cluster state notes of images, and of sizes that nobody could make.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, Index, Term, VolumeId};
+use cluster_proto::guest_from_state::manifest_guest;
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Index, Term};
 use cluster_proto::limits::{GUESTS, IMAGES_PER_GUEST};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Command, Denied, Digest, Entry, GuestSpec, Operation, Outcome, RequestId, Volume, VolumeKind,
-    Wanted,
+    Command, Denied, Digest, Entry, Operation, Outcome, RequestId, Volume, VolumeKind,
 };
+use test_kit::{create, new_guest, volume};
 
 type Small = ClusterState<4, GUESTS, 2>;
 
@@ -14,14 +15,6 @@ fn digest(number: usize) -> Digest {
     let mut digest = [1; 32];
     digest[..8].copy_from_slice(&number.to_le_bytes());
     digest
-}
-
-fn spec(name: &str, kernel: Digest) -> GuestSpec {
-    GuestSpec {
-        wanted: Wanted::Stopped,
-        kernel,
-        ..GuestSpec::new(name.try_into().expect("short"), 400)
-    }
 }
 
 fn order(state: &mut Small, operation: Operation) -> Outcome {
@@ -53,11 +46,8 @@ const DONE: Outcome = Outcome::Done { number: u16::MAX };
 fn guests_come_and_go_with_images_of_their_own() {
     let mut state = Box::new(Small::new());
     assert_eq!(hold(&mut state, digest(9_999), 0, true), DONE);
-    let kept = spec("kept", digest(9_999));
-    assert_eq!(
-        order(&mut state, Operation::CreateGuest { spec: kept }),
-        Outcome::Done { number: 0 }
-    );
+    let kept = new_guest("kept", digest(9_999));
+    assert_eq!(order(&mut state, create(kept)), Outcome::Done { number: 0 });
     for number in 0..2 * GUESTS * IMAGES_PER_GUEST {
         // Each has two; the second comes before anybody names the first.
         let (kernel, initrd) = (digest(2 * number), digest(2 * number + 1));
@@ -65,13 +55,10 @@ fn guests_come_and_go_with_images_of_their_own() {
         assert_eq!(hold(&mut state, initrd, 0, true), DONE);
         let known = |digest: Digest| state.images.iter().any(|image| image.digest == digest);
         assert!(known(kernel) && known(initrd), "guest {number}");
-        let mut spec = spec("late", kernel);
-        spec.initrd = initrd;
+        let mut late = new_guest("late", kernel);
+        late.definition.initrd = initrd;
         let guest = GuestId(1);
-        assert_eq!(
-            order(&mut state, Operation::CreateGuest { spec }),
-            Outcome::Done { number: 1 }
-        );
+        assert_eq!(order(&mut state, create(late)), Outcome::Done { number: 1 });
         order(&mut state, Operation::DeleteGuest { guest });
     }
     let mut images = state.images.iter();
@@ -101,32 +88,24 @@ fn boards_that_speak_at_once_are_both_noted() {
 #[test]
 fn a_volume_larger_than_any_disk_is_refused() {
     let mut state = Box::new(Small::new());
-    let spec = spec("web", digest(1));
-    order(&mut state, Operation::CreateGuest { spec });
-    let volume = |size_mib| Volume {
-        name: "root".try_into().expect("short"),
-        guest: GuestId(0),
-        kind: VolumeKind::Ephemeral,
-        board: BoardId(0),
-        size_mib,
-        image: digest(1),
-    };
     let mut create = |size_mib| {
-        let volume = volume(size_mib);
-        order(&mut state, Operation::CreateVolume { volume })
+        let mut guest = new_guest("web", digest(1));
+        let root = volume("root", VolumeKind::Ephemeral, 0);
+        guest.definition.volumes = [Volume {
+            size_mib,
+            image: digest(1),
+            overlay_mib: Some(size_mib),
+            ..root
+        }]
+        .into();
+        order(&mut state, create(guest))
     };
     let invalid = Outcome::Refused {
         why: Denied::Invalid,
     };
     assert_eq!(create(u32::MAX), invalid);
     assert_eq!(create((1 << 21) + 1), invalid);
-    let made = create(1 << 21);
-    assert_eq!(
-        made,
-        Outcome::Done {
-            number: VolumeId(0).0
-        }
-    );
-    let described = cluster_proto::guest_from_state::guest_definition(&state, GuestId(0));
+    assert_eq!(create(1 << 21), Outcome::Done { number: 0 });
+    let described = manifest_guest(&state, GuestId(0), state.definition(GuestId(0)));
     assert!(described.is_err(), "it leaves the guest no memory");
 }

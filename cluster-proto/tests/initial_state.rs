@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
+use cluster_proto::guest_from_state::{ManifestGuest, is_packed, manifest_guest};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::initial_state::{InitialStateError, initial_state};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
@@ -106,6 +106,10 @@ fn made(bytes: &[u8]) -> Result<(u64, Box<FullClusterState>), InitialStateError>
     Ok((digest, state))
 }
 
+fn described(state: &FullClusterState, id: GuestId) -> ManifestGuest {
+    manifest_guest(state, id, state.definition(id)).unwrap()
+}
+
 #[test]
 fn a_guest_comes_with_all_that_places_it() {
     let disks = [
@@ -115,22 +119,37 @@ fn a_guest_comes_with_all_that_places_it() {
     ];
     let bytes = packed(0, 4, 2, &[guest("web", &disks)]);
     let (_, state) = made(&bytes).unwrap();
-    let spec = &state.guest(GuestId(0)).unwrap().spec;
-    assert_eq!(spec.name, "web");
+    let (web, definition) = (
+        state.guest(GuestId(0)).unwrap(),
+        state.definition(GuestId(0)),
+    );
+    assert_eq!(web.name, "web");
     assert_eq!(
-        (spec.memory_mib, spec.vcpus, spec.priority),
+        (
+            definition.memory_mib,
+            definition.vcpus,
+            web.settings.priority
+        ),
         (256 + 64, 2, 9)
     );
-    assert_eq!(spec.command_line.len(), CommandLine::MAX_BYTES);
+    assert_eq!(definition.command_line.len(), CommandLine::MAX_BYTES);
     assert_eq!(
-        (spec.kernel, spec.initrd),
+        (definition.kernel, definition.initrd),
         (image(0).digest.0, image(1).digest.0)
     );
-    assert_eq!(spec.mac, [2, 0, 0, 0, 0, 9]);
-    assert_eq!((spec.apart, spec.allowed), (3, BoardSet(0b110)));
-    assert_eq!(spec.wanted, Wanted::Stopped);
-    let volumes: Vec<_> = state.volumes.iter().flatten().collect();
-    assert_eq!(volumes.len(), 2, "two disks over one volume are one volume");
+    assert!(definition.macs().eq([[2, 0, 0, 0, 0, 9]]));
+    assert_eq!(
+        (web.settings.apart, web.settings.allowed),
+        (3, BoardSet(0b110))
+    );
+    assert_eq!(web.settings.wanted, Wanted::Stopped);
+    let volumes: Vec<_> = state.all_volumes().collect();
+    assert!(
+        volumes
+            .iter()
+            .map(|it| &it.serial)
+            .eq(["web-root", "web-data", "web-again"])
+    );
     assert_eq!(
         (volumes[0].kind, volumes[0].size_mib),
         (VolumeKind::Ephemeral, 3)
@@ -139,7 +158,10 @@ fn a_guest_comes_with_all_that_places_it() {
         (volumes[1].kind, volumes[1].board),
         (VolumeKind::Local, BoardId(2))
     );
-    assert_eq!(volumes[1].name, "data");
+    assert!(
+        volumes[1..].iter().all(|it| it.name == "data"),
+        "two disks read one volume"
+    );
     assert_eq!(state.images.len(), 2);
     assert!(
         state.images.iter().all(|image| image.held.len() == 4),
@@ -225,7 +247,7 @@ fn the_largest_cluster_fits_but_for_its_volumes() {
 
     assert_eq!(state.guests().count(), GUESTS);
     assert_eq!(state.images.len(), MAX_IMAGES);
-    assert_eq!(state.volumes.all().count(), GUESTS * disks.len());
+    assert_eq!(state.volumes().count(), GUESTS * disks.len());
 
     let mut small = Box::new(ClusterState::<BOARDS, GUESTS, 128>::new());
     let refused = initial_state(&ManifestView::parse(&manifest).unwrap(), &mut small);
@@ -251,19 +273,16 @@ fn what_a_card_may_do_is_agreed() {
     let plain = guest("web", &[]);
     let mut ruled = plain.clone();
     ruled.nics[0].rules.any = true;
-    let (plain_digest, plain_cluster_state) = made(&packed(0, 4, 2, from_ref(&plain))).unwrap();
+    let (plain_digest, plain_state) = made(&packed(0, 4, 2, from_ref(&plain))).unwrap();
     let (digest, state) = made(&packed(0, 4, 2, from_ref(&ruled))).unwrap();
     assert_ne!(digest, plain_digest);
-    let described = guest_definition(&state, GuestId(0)).unwrap().guest;
-    assert_eq!(described.nics, ruled.nics);
+    assert_eq!(described(&state, GuestId(0)).guest.nics, ruled.nics);
+    assert_eq!(described(&plain_state, GuestId(0)).guest.nics, plain.nics);
 
     // A package that is newer than what is agreed changes nothing yet.
-    let mut early = ruled.clone();
-    strip_uncommitted_rules(&mut early, &plain_cluster_state, GuestId(0));
-    assert_eq!(early, plain);
-    let mut agreed = ruled.clone();
-    strip_uncommitted_rules(&mut agreed, &state, GuestId(0));
-    assert_eq!(agreed, ruled);
+    let digest = |number: ImageNumber| Some(image(number.0).digest.0);
+    assert!(!is_packed(&ruled, &digest, &plain_state, GuestId(0)));
+    assert!(is_packed(&ruled, &digest, &state, GuestId(0)));
 }
 
 /// An order to leave a busy board is not given to it, and its board is told so whichever package it has.
@@ -275,7 +294,7 @@ fn a_guest_that_is_to_stay_is_so_in_the_ledger() {
     let (digest, state) = made(&packed(0, 4, 2, &[others.clone(), stays.clone()])).unwrap();
     let is_to_stay = |at| state.is_to_stay(GuestId(at));
     assert_eq!([0, 1, 2].map(is_to_stay), [false, true, false]);
-    assert!(guest_definition(&state, GuestId(1)).unwrap().guest.stay);
+    assert!(described(&state, GuestId(1)).guest.stay);
     stays.stay = false;
     let (plain, _) = made(&packed(0, 4, 2, &[others, stays])).unwrap();
     assert_ne!(digest, plain);

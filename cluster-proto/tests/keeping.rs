@@ -1,11 +1,9 @@
 //! The keeper of a stopped guest's replicas, and guests' creation IDs, in the cluster state.
 
 use cluster_proto::ids::*;
-use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
-use cluster_proto::wire::codec::Writer;
 
-use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
+use crate::scene::{DESTINATION, GUEST, SOURCE, Scene, reread};
 
 const THIRD: BoardId = BoardId(2);
 const DONE: Outcome = Outcome::Done { number: 0 };
@@ -202,25 +200,15 @@ fn a_stopped_guest_keeps_only_a_copy_that_has_all_data() {
 }
 
 #[test]
-fn a_successor_that_an_interrupted_tool_has_left_gets_no_keeper() {
-    let mut scene = stopped(&[SOURCE, DESTINATION]);
-    let guest = scene.add("web.next");
-    let volume = scene.0.volumes_of(GUEST).next().unwrap().clone();
-    scene.0.create_volume(&Volume { guest, ..volume }).unwrap();
-    assert!(scene.0.is_kept_by_boards(GUEST) && !scene.0.is_kept_by_boards(guest));
-}
-
-#[test]
 fn a_guest_in_a_reused_slot_has_another_creation_id() {
     let mut scene = stopped(&[SOURCE]);
-    assert_eq!(scene.0.has_run(GUEST), Some(true));
+    assert!(scene.guest().has_run);
     let guest = scene.add("db");
-    let first = scene.0.creation_id(guest).unwrap();
-    assert_eq!(scene.0.has_run(guest), Some(false));
+    let first = scene.0.guest(guest).unwrap().clone();
+    assert!(!first.has_run);
     scene.order(Operation::DeleteGuest { guest });
     assert_eq!(scene.add("db"), guest);
-    assert!(scene.0.creation_id(guest).unwrap() > first);
-    assert_eq!(scene.0.named_at(guest), scene.0.creation_id(guest));
+    assert!(scene.0.guest(guest).unwrap().created_at > first.created_at);
 }
 
 #[test]
@@ -228,15 +216,7 @@ fn snapshots_have_keepers_and_creation_ids() {
     let mut scene = stopped(&[SOURCE]);
     scene.add("db");
     keep(&mut scene, SOURCE);
-    let (mut copy, mut at) = (Scene::new().0, Cursor::START);
-    copy.clear();
-    while at != Cursor::END {
-        let mut buffer = [0; cluster_proto::limits::PAYLOAD];
-        let mut page = Writer::new(&mut buffer);
-        at = scene.0.write_page(at, &mut page);
-        copy.read_page(page.bytes()).unwrap();
-    }
-    assert_eq!(copy, scene.0);
+    assert_eq!(reread(&scene.0), scene.0);
 }
 
 #[test]
@@ -248,14 +228,11 @@ fn a_board_that_a_copy_has_left_is_not_reused_once_a_namesake_was_given_up_there
         boards,
     });
     let guest = scene.add("db");
-    let namesake = Volume {
-        guest,
-        kind: VolumeKind::Local,
-        board: DESTINATION,
-        ..scene.0.volumes_of(GUEST).next().unwrap().clone()
-    };
     assert!(scene.0.may_force_former(GUEST, DESTINATION));
-    scene.0.create_volume(&namesake).unwrap();
+    scene.add_volume(
+        guest,
+        test_kit::volume("data", VolumeKind::Local, DESTINATION.0),
+    );
     assert!(scene.0.has_had_copy(GUEST, DESTINATION));
     assert!(!scene.0.may_force_former(GUEST, DESTINATION));
     scene.order(Operation::DeleteGuest { guest });

@@ -5,7 +5,7 @@ use cluster_proto::placement::{Choice, Verdict, choose, free_mib, missing_spare,
 use cluster_proto::placement::{choose_live, verdict_live};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, Command, Digest, Entry, GuestSpec, Image, Phase, Reason, Volume, VolumeKind,
+    Board, Capacity, Command, Digest, Entry, Image, NewGuest, Phase, Reason, Volume, VolumeKind,
     fetched_marker,
 };
 
@@ -45,21 +45,16 @@ fn image(state: &mut Small, name: u8, mib: u64, packed: &[BoardId], fetched: &[B
 
 /// A guest with 200 MiB and a disk that is made from an image.
 fn guest(state: &mut Small, name: &str, priority: u8, image: Digest) -> GuestId {
-    let spec = GuestSpec {
-        priority,
-        ..GuestSpec::new(name.try_into().expect("short"), 200)
-    };
-    let guest = GuestId(state.create_guest(&spec).expect("room"));
-    let volume = Volume {
-        name: name.try_into().expect("short"),
-        guest,
-        kind: VolumeKind::Ephemeral,
-        board: A,
+    let mut guest = NewGuest::new(name.try_into().expect("short"), 200);
+    guest.settings.priority = priority;
+    let volume = Volume::new(guest.name.clone(), VolumeKind::Ephemeral, A);
+    guest.definition.volumes = [Volume {
         size_mib: 1,
         image,
-    };
-    state.create_volume(&volume).expect("room");
-    guest
+        ..volume
+    }]
+    .into();
+    GuestId(state.create_guest(&guest).expect("room"))
 }
 
 fn own(state: &mut Small, guest: GuestId, board: BoardId) {
@@ -175,7 +170,7 @@ fn after_a_board_without_room_for_an_image_another_has_its_turn() {
     state.apply(index, &Entry { term, command });
     assert_eq!(choose(&state, web), Choice::Board(B));
     // What failed was another description's, or an operator has mended it.
-    let place = state.guests[web.at()].guest.as_mut();
+    let place = state.guest_mut(web);
     place.expect("it").failures = 0;
     assert_eq!(choose(&state, web), Choice::Board(A));
 }

@@ -1,15 +1,12 @@
 //! Moves in the cluster state: what may be ordered, what ends one, and which copy is the guest.
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, MigrationId};
-use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN, PAYLOAD};
+use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
 use cluster_proto::placement::{Choice, Verdict, choose, choose_live, verdict, verdict_live, why};
-use cluster_proto::state::ClusterState;
-use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{
     Command, Denied, EventKind, Incompatibility, Observation, Operation, Origin, Outcome, Phase,
     Reason, Replica, SetChange, VolumeKind,
 };
-use cluster_proto::wire::codec::Writer;
 
 use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
 
@@ -269,7 +266,7 @@ fn a_guest_on_its_way_has_its_room_at_both_ends() {
     assert_eq!(choose(&scene.0, other), Choice::Board(BoardId(2)));
     for place in [0, 1] {
         if let Some(guest) = &mut scene.0.guests[place].guest {
-            guest.spec.apart = 7;
+            guest.settings.apart = 7;
         }
     }
     assert_eq!(verdict(&scene.0, other, DESTINATION), Verdict::Apart(GUEST));
@@ -297,24 +294,20 @@ fn a_guest_goes_on_within_its_class_only() {
 #[test]
 fn the_largest_guest_on_its_way_fits_a_page() {
     let (mut scene, id) = moving();
-    if let Some(guest) = &mut scene.0.guests[0].guest {
-        let name = "n".repeat(guest.spec.name.capacity());
-        let line = "x".repeat(guest.spec.command_line.capacity());
-        guest.spec.name = name.as_str().try_into().expect("full");
-        guest.spec.command_line = line.as_str().try_into().expect("full");
-        guest.origin = Origin::Arrived { id };
-    }
-    let mut copy = ClusterState::<4, 4, 2>::new();
-    let mut at = Cursor::START;
-    while at != Cursor::END {
-        let mut room = [0; PAYLOAD];
-        let mut page = Writer::new(&mut room);
-        let next = scene.0.write_page(at, &mut page);
-        assert!(next > at, "a page takes at least one item");
-        assert_eq!(copy.read_page(page.bytes()), Ok(()));
-        at = next;
-    }
-    assert_eq!(copy.guests, scene.0.guests);
+    let guest = scene.0.guest_mut(GUEST).unwrap();
+    guest.name = "n"
+        .repeat(guest.name.capacity())
+        .as_str()
+        .try_into()
+        .expect("full");
+    guest.origin = Origin::Arrived { id };
+    let line = &mut scene.0.definition_mut(GUEST).unwrap().command_line;
+    *line = "x"
+        .repeat(line.capacity())
+        .as_str()
+        .try_into()
+        .expect("full");
+    assert_eq!(crate::scene::reread(&scene.0), scene.0);
 }
 
 #[test]

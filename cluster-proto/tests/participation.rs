@@ -30,8 +30,11 @@ impl Site {
     fn new() -> Self {
         let mut rack = Rack::new(&[POOL; 3]);
         let [older, newest] = ["first", "last"].map(|name| {
-            let spec = GuestSpec::new(name.try_into().unwrap(), 64);
-            rack.submit(Operation::CreateGuest { spec }).unwrap();
+            rack.submit(test_kit::create(NewGuest::new(
+                name.try_into().unwrap(),
+                64,
+            )))
+            .unwrap();
             rack.run_until(|it| it.guests().all(|guest| guest.2.phase == Phase::Running));
             Box::new(rack.state().clone())
         });

@@ -9,10 +9,11 @@ use cluster_proto::placement::{
 use cluster_proto::shares::keeps_caps;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, Command, Entry, GuestSpec, Observation, Operation, Outcome, Phase, Reason,
-    RequestId, Volume, VolumeKind,
+    Board, Capacity, Command, Entry, NewGuest, Observation, Operation, Outcome, Phase, Reason,
+    RequestId, VolumeKind,
 };
 use proptest::prelude::*;
+use test_kit::volume;
 
 type TestClusterState = ClusterState<8, 16, 8>;
 
@@ -34,14 +35,29 @@ fn boards(memories: &[u32]) -> TestClusterState {
     state
 }
 
-fn spec(memory_mib: u32, priority: u8) -> GuestSpec {
-    GuestSpec {
-        priority,
-        ..GuestSpec::new(Default::default(), memory_mib)
-    }
+fn spec(memory_mib: u32, priority: u8) -> NewGuest {
+    let mut guest = NewGuest::new(Default::default(), memory_mib);
+    guest.settings.priority = priority;
+    guest
 }
 
-fn add(state: &mut TestClusterState, mut spec: GuestSpec) -> GuestId {
+fn with_vcpus(vcpus: u16, mut guest: NewGuest) -> NewGuest {
+    guest.definition.vcpus = vcpus;
+    guest
+}
+
+fn kept_apart(set: u8, mut guest: NewGuest) -> NewGuest {
+    guest.settings.apart = set;
+    guest
+}
+
+/// The guest with one more volume on the first board.
+fn with_volume(name: &str, kind: VolumeKind, mut guest: NewGuest) -> NewGuest {
+    guest.definition.volumes.extend([volume(name, kind, 0)]);
+    guest
+}
+
+fn add(state: &mut TestClusterState, mut spec: NewGuest) -> GuestId {
     let name = format!("guest{}", state.guests().count());
     spec.name = name.as_str().try_into().unwrap();
     GuestId(state.create_guest(&spec).unwrap())
@@ -62,7 +78,7 @@ fn own(state: &mut TestClusterState, guest: GuestId, to: u8) {
     assert_eq!(state.guest(guest).unwrap().phase, Phase::Starting);
 }
 
-fn owned(state: &mut TestClusterState, spec: GuestSpec, to: u8) -> GuestId {
+fn owned(state: &mut TestClusterState, spec: NewGuest, to: u8) -> GuestId {
     let guest = add(state, spec);
     own(state, guest, to);
     guest
@@ -97,10 +113,7 @@ fn a_guest_goes_where_it_will_wait_the_least_and_anywhere_if_need_be() {
     let guest = add(&mut state, spec(600, 1));
     for board in [0, 0, 0, 0, 1] {
         let vcpus = if board == 0 { 1 } else { 4 };
-        let spec = GuestSpec {
-            vcpus,
-            ..spec(10, 1)
-        };
+        let spec = with_vcpus(vcpus, spec(10, 1));
         owned(&mut state, spec, board);
     }
     // What the guest wants, what each of the four on the first board does, and the one on the second.
@@ -156,7 +169,7 @@ fn a_board_runs_so_many_guests_and_no_more() {
         .map(|at| create(at, 1 + u8::from(at == MANY - 1)))
         .collect();
     for &guest in &guests[..BOARD_GUESTS] {
-        let entry = state.guests[guest.at()].guest.as_mut().unwrap();
+        let entry = state.guest_mut(guest).unwrap();
         (entry.phase, entry.owner, entry.tenure) = (Phase::Running, BoardId(0), Tenure(1));
     }
     let (next, urgent) = (guests[BOARD_GUESTS], guests[MANY - 1]);
@@ -204,13 +217,7 @@ fn a_board_with_cores_enough_is_better_and_any_is_better_than_none() {
         entry.capacity.cores = cores;
     }
     let vcpus = 4;
-    let guest = add(
-        &mut state,
-        GuestSpec {
-            vcpus,
-            ..spec(100, 2)
-        },
-    );
+    let guest = add(&mut state, with_vcpus(vcpus, spec(100, 2)));
     assert_eq!(choose(&state, guest), Choice::Board(BoardId(0)));
     assert_eq!(shares_cores(&state, guest, BoardId(0)), None);
     // Nobody has to go for the sake of more cores.
@@ -230,14 +237,7 @@ fn a_running_guest_may_migrate_to_a_board_with_fewer_cores_than_it_has_vcpus() {
     let mut state = boards(&[1_000, 1_000]);
     state.boards[1].as_mut().unwrap().capacity.cores = 1;
     let vcpus = 2;
-    let guest = owned(
-        &mut state,
-        GuestSpec {
-            vcpus,
-            ..spec(100, 1)
-        },
-        0,
-    );
+    let guest = owned(&mut state, with_vcpus(vcpus, spec(100, 1)), 0);
     let mut apply = |command| {
         let term = Term(1);
         let outcome = state.apply(state.index.next(), &Entry { term, command });
@@ -276,13 +276,10 @@ fn each_obstacle_has_its_name() {
     change(5, |board| board.capacity.memory_mib = 50);
     change(6, |board| board.capacity.memory_mib = 150);
     change(6, |board| board.capacity.cores = 1);
-    let apart = GuestSpec {
-        apart: 3,
-        ..spec(100, 1)
-    };
+    let apart = kept_apart(3, spec(100, 1));
     let neighbour = owned(&mut state, apart.clone(), 7);
-    let mut wanted = GuestSpec { vcpus: 2, ..apart };
-    wanted.allowed = BoardSet(0b1110_1111);
+    let mut wanted = with_vcpus(2, apart);
+    wanted.settings.allowed = BoardSet(0b1110_1111);
     let guest = add(&mut state, wanted);
     let explanation = why(&state, guest).unwrap();
     let expected = [
@@ -310,19 +307,13 @@ fn each_obstacle_has_its_name() {
 #[test]
 fn a_local_volume_pins_and_an_ephemeral_one_does_not() {
     let mut state = boards(&[512, 1_024]);
-    let guest = add(&mut state, spec(128, 1));
-    let mut volume = Volume {
-        name: "data".try_into().unwrap(),
-        guest,
-        kind: VolumeKind::Ephemeral,
-        board: BoardId(0),
-        size_mib: 1,
-        image: [0; 32],
-    };
-    assert!(state.create_volume(&volume).is_ok());
+    let ephemeral = with_volume("data", VolumeKind::Ephemeral, spec(128, 1));
+    let guest = add(&mut state, ephemeral.clone());
     assert_eq!(choose(&state, guest), Choice::Board(BoardId(1)));
-    (volume.kind, volume.name) = (VolumeKind::Local, "kept".try_into().unwrap());
-    assert!(state.create_volume(&volume).is_ok());
+    let guest = add(
+        &mut state,
+        with_volume("kept", VolumeKind::Local, ephemeral),
+    );
     assert_eq!(choose(&state, guest), Choice::Board(BoardId(0)));
     assert_eq!(
         verdict(&state, guest, BoardId(1)),
@@ -368,10 +359,7 @@ fn a_higher_priority_takes_the_place_of_the_fewest_of_the_lowest() {
 #[test]
 fn who_is_kept_apart_is_displaced_too() {
     let mut state = boards(&[1_000]);
-    let group = |priority| GuestSpec {
-        apart: 1,
-        ..spec(100, priority)
-    };
+    let group = |priority| kept_apart(1, spec(100, priority));
     let lower = owned(&mut state, group(1), 0);
     let guest = add(&mut state, group(2));
     assert_eq!(verdict(&state, guest, BoardId(0)), Verdict::Apart(lower));
@@ -396,16 +384,10 @@ fn a_guests_own_place_is_not_counted_against_it() {
 #[test]
 fn a_guest_that_has_not_used_its_replicated_volumes_fits_nowhere_else() {
     let mut state = boards(&[600, 600]);
-    let guest = add(&mut state, spec(100, 1));
-    let volume = Volume {
-        name: "data".try_into().unwrap(),
-        guest,
-        kind: VolumeKind::Replicated,
-        board: BoardId(0),
-        size_mib: 0,
-        image: [0; 32],
-    };
-    assert!(state.create_volume(&volume).is_ok());
+    let guest = add(
+        &mut state,
+        with_volume("data", VolumeKind::Replicated, spec(100, 1)),
+    );
     own(&mut state, guest, 0);
     assert!(!fits_elsewhere(&state, guest, BoardId(0)));
     let replica = |board| cluster_proto::state::types::Replica {
@@ -414,7 +396,7 @@ fn a_guest_that_has_not_used_its_replicated_volumes_fits_nowhere_else() {
         name: 1,
     };
     let in_sync = [BoardId(0), BoardId(1)].map(replica).into_iter().collect();
-    state.extensions[guest.at()].replicas.in_sync = in_sync;
+    state.guest_mut(guest).unwrap().replicas.in_sync = in_sync;
     assert!(fits_elsewhere(&state, guest, BoardId(0)));
 }
 
@@ -444,7 +426,7 @@ proptest! {
         let mut state = boards(&memories);
         let mut ids = Vec::new();
         for (memory, priority, apart, to) in guests {
-            let guest = add(&mut state, GuestSpec { apart, ..spec(memory, priority) });
+            let guest = add(&mut state, kept_apart(apart, spec(memory, priority)));
             if matches!(verdict(&state, guest, BoardId(to)), Verdict::Fits { .. }) {
                 own(&mut state, guest, to);
             }
@@ -460,7 +442,7 @@ proptest! {
                 Choice::Displace(board, victim) => {
                     prop_assert_eq!((0..8).find_map(fits), None, "nobody goes while there is room");
                     let (own, other) = (state.guest(guest).unwrap(), state.guest(victim).unwrap());
-                    prop_assert!(other.spec.priority < own.spec.priority && other.owner == board);
+                    prop_assert!(other.settings.priority < own.settings.priority && other.owner == board);
                 }
                 Choice::Nowhere => prop_assert_eq!((0..8).find_map(fits), None),
             }

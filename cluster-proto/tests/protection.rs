@@ -1,14 +1,12 @@
 //! Standbys in the cluster state: who may have one, what takes it away, and where a guest goes on.
 
 use cluster_proto::ids::*;
-use cluster_proto::limits::PAYLOAD;
 use cluster_proto::placement::{Choice, choose, choose_standby};
-use cluster_proto::state::ClusterState;
-use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
+use test_kit::{create, volume};
 
-use crate::scene::{DESTINATION as BACKUP, GUEST, SOURCE as OWNER, Scene};
+use crate::scene::{DESTINATION as BACKUP, GUEST, SOURCE as OWNER, Scene, reread};
 
 const THIRD: BoardId = BoardId(2);
 const REFUSED: Outcome = Outcome::Refused {
@@ -42,12 +40,8 @@ impl Scene {
         self.0.protection_state(GUEST)
     }
 
-    fn spec(&mut self, guest: GuestId) -> &mut GuestSpec {
-        &mut self.0.guests[guest.at()]
-            .guest
-            .as_mut()
-            .expect("a guest")
-            .spec
+    fn settings(&mut self, guest: GuestId) -> &mut GuestSettings {
+        &mut self.0.guest_mut(guest).expect("a guest").settings
     }
 
     /// Asserts that the guest's last two events tell of its lost memory.
@@ -81,45 +75,42 @@ fn volumes_and_protection_go_together_or_not_whichever_comes_first() {
         (VolumeKind::Local, Protection::Snapshot, false),
         (VolumeKind::Local, Protection::None, true),
     ];
-    let ways: [&[usize]; 5] = [&[0, 1], &[1, 0], &[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
     for (kind, wanted, may) in cases {
-        for way in ways {
-            let mut scene = Scene::new();
-            let guest = scene.add("next");
-            scene.order(Operation::Want {
-                guest,
-                wanted: Wanted::Stopped,
-            });
-            let name = "data".try_into().expect("short");
-            let volume = Volume {
-                name,
-                guest,
-                kind,
-                board: OWNER,
-                size_mib: 1,
-                image: NO_IMAGE,
-            };
-            let orders = [
-                Operation::Protect { guest, wanted },
-                Operation::CreateVolume { volume },
-                Operation::Protect {
-                    guest: GUEST,
-                    wanted,
-                },
-                Operation::Replace {
-                    guest: GUEST,
-                    by: guest,
-                    now: false,
-                },
-            ];
-            for step in way {
-                let outcome = scene.order(orders[*step].clone());
-                match may || Some(step) != way.last() {
-                    true => assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}"),
-                    false => assert_eq!(outcome, REFUSED, "{kind:?} {wanted:?} {way:?}"),
-                }
+        let expected = |guest: GuestId| {
+            if may {
+                Outcome::Done { number: guest.0 }
+            } else {
+                REFUSED
             }
+        };
+        let data = volume("data", kind, OWNER.0);
+        // The volume of the guest that runs is only pending.
+        let idle = GuestId(1);
+        for guest in [GUEST, idle] {
+            let [mut protected, mut with_volume] = [Scene::new(), Scene::new()];
+            assert_eq!([protected.add("idle"), with_volume.add("idle")], [idle; 2]);
+            assert_eq!(
+                protected.protect(guest, wanted),
+                Outcome::Done { number: guest.0 }
+            );
+            with_volume.add_volume(guest, data.clone());
+            let outcomes = [
+                protected.redefine(guest, |it| it.volumes.extend([data.clone()])),
+                with_volume.protect(guest, wanted),
+            ];
+            assert_eq!(
+                outcomes,
+                [expected(guest), expected(guest)],
+                "{kind:?} {wanted:?} {guest:?}"
+            );
         }
+        let mut both = NewGuest::new("both".try_into().expect("short"), 400);
+        (both.protection, both.definition.volumes) = (wanted, [data].into());
+        assert_eq!(
+            Scene::new().order(create(both)),
+            expected(idle),
+            "{kind:?} {wanted:?}"
+        );
     }
 }
 
@@ -234,13 +225,13 @@ fn a_backup_ends_with_whatever_it_rests_on() {
         |it| _ = it.order(Operation::Restart { guest: GUEST }),
         |it| _ = it.order(Operation::Dismiss { board: BACKUP }),
         |it| {
-            it.spec(GUEST).allowed = [OWNER, THIRD].into_iter().collect();
+            it.settings(GUEST).allowed = [OWNER, THIRD].into_iter().collect();
             it.apply(Command::Begin {});
         },
         |it| {
             let other = it.add("twin");
-            it.spec(GUEST).apart = 1;
-            it.spec(other).apart = 1;
+            it.settings(GUEST).apart = 1;
+            it.settings(other).apart = 1;
             it.run(other, BACKUP);
         },
     ];
@@ -259,7 +250,7 @@ fn a_backup_ends_with_whatever_it_rests_on() {
 fn a_guest_avoids_the_room_of_backups_and_else_takes_that_of_the_least() {
     let mut scene = Scene::new().backed();
     let (least, new) = (scene.add("least"), scene.add("new"));
-    scene.spec(least).priority = 0;
+    scene.settings(least).priority = 0;
     scene.run(least, OWNER);
     scene.back(least, BACKUP).expect("room");
     assert_eq!(choose(&scene.0, new), Choice::Board(THIRD));
@@ -275,7 +266,7 @@ fn a_backup_needs_room_for_the_images_too() {
     scene.run(other, THIRD);
     scene.back(other, BACKUP).expect("room");
     assert_eq!(choose_standby(&scene.0, GUEST, BoardSet(0)), Some(BACKUP));
-    scene.spec(GUEST).kernel = digest;
+    scene.0.definition_mut(GUEST).unwrap().kernel = digest;
     scene.order(Operation::HoldImage {
         digest,
         size: 300 << 20,
@@ -288,14 +279,7 @@ fn a_backup_needs_room_for_the_images_too() {
 #[test]
 fn a_backup_survives_the_ledgers_pages() {
     let state = Scene::new().backed().0;
-    let (mut read, mut at) = (ClusterState::new(), Cursor::START);
-    while at != Cursor::END {
-        let mut room = [0; PAYLOAD];
-        let mut page = Writer::new(&mut room);
-        at = state.write_page(at, &mut page);
-        read.read_page(page.bytes()).expect("a page");
-    }
-    assert_eq!(read, state);
+    assert_eq!(reread(&state), state);
 }
 
 #[test]

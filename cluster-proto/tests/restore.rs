@@ -4,9 +4,12 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, MigrationId, Tenu
 use cluster_proto::placement::choose_in_class;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, Class, Command, Denied, Entry, Guest, GuestSpec, Incompatibility, Observation,
-    Operation, Origin, Outcome, Phase, Reason, RequestId, Volume, VolumeKind, Wanted,
+    Board, Capacity, Class, Command, Denied, Entry, Guest, Incompatibility, Observation, Operation,
+    Origin, Outcome, Phase, Reason, RequestId, VolumeKind, Wanted,
 };
+use test_kit::{add_volume, volume};
+
+use crate::scene::stopped_guest;
 
 const GUEST: GuestId = GuestId(0);
 const ID: MigrationId = MigrationId::of_file(5);
@@ -40,11 +43,7 @@ impl Scene {
                 ..Board::new(Default::default(), true, false)
             });
         }
-        let spec = GuestSpec {
-            wanted: Wanted::Stopped,
-            ..GuestSpec::new("web".try_into().expect("short"), 400)
-        };
-        assert_eq!(state.create_guest(&spec), Ok(0));
+        assert_eq!(state.create_guest(&stopped_guest("web", 400)), Ok(0));
         Self(state)
     }
 
@@ -155,16 +154,12 @@ fn a_guest_that_is_to_run_is_not_restored_and_one_with_a_volume_only_on_its_boar
     scene
         .order(Operation::Want { guest, wanted })
         .expect("a guest");
-    let volume = Volume {
-        name: "data".try_into().expect("short"),
-        guest,
-        kind: VolumeKind::Local,
-        board: BoardId(0),
-        size_mib: 10,
-        image: [0; 32],
-    };
     scene
-        .order(Operation::CreateVolume { volume })
+        .order(add_volume(
+            &scene.0,
+            guest,
+            volume("data", VolumeKind::Local, 0),
+        ))
         .expect("room");
     assert_eq!(scene.restore(CLASS, Some(BoardId(1))), Err(Denied::NoBoard));
     assert_eq!(scene.restore(CLASS, None), Ok(0));

@@ -1,12 +1,44 @@
 //! A cluster state with a running guest, and short ways to apply log entries to it.
 
 use cluster_proto::ids::*;
+use cluster_proto::limits::PAYLOAD;
+use cluster_proto::manifest::Mac;
 use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
+use cluster_proto::wire::codec::Writer;
+use test_kit::{redefine, revise, volume};
 
 pub const GUEST: GuestId = GuestId(0);
 pub const SOURCE: BoardId = BoardId(0);
 pub const DESTINATION: BoardId = BoardId(1);
+
+/// A NIC whose MAC address ends with that byte.
+pub fn nic(last: u8) -> Nic {
+    Mac::new([2, 0, 0, 0, 0, last]).unwrap().into()
+}
+
+/// A guest that is not wanted to run.
+pub fn stopped_guest(name: &str, memory_mib: u32) -> NewGuest {
+    let mut guest = NewGuest::new(name.try_into().expect("short"), memory_mib);
+    guest.settings.wanted = Wanted::Stopped;
+    guest
+}
+
+/// The state as a reader gets it from a snapshot or journal.
+pub fn reread<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+) -> ClusterState<B, G, D> {
+    let (mut copy, mut at) = (ClusterState::new(), Cursor::START);
+    while at != Cursor::END {
+        let mut buffer = [0; PAYLOAD];
+        let mut page = Writer::new(&mut buffer);
+        at = state.write_page(at, &mut page);
+        assert_ne!(page.used(), 0, "an item outgrew a page");
+        copy.read_page(page.bytes()).unwrap();
+    }
+    copy
+}
 
 /// A cluster state of boards of 1,024 MiB, each in the tenure of its number plus one.
 pub struct Scene<const G: usize = 4, const D: usize = 2>(pub ClusterState<4, G, D>);
@@ -36,21 +68,39 @@ impl<const G: usize, const D: usize> Scene<G, D> {
     }
 
     pub fn add(&mut self, name: &str) -> GuestId {
-        let spec = GuestSpec::new(name.try_into().expect("short"), 400);
-        GuestId(self.0.create_guest(&spec).expect("room"))
+        let guest = NewGuest::new(name.try_into().expect("short"), 400);
+        GuestId(self.0.create_guest(&guest).expect("room"))
+    }
+
+    pub fn redefine(&mut self, guest: GuestId, edit: impl FnOnce(&mut Definition)) -> Outcome {
+        self.order(redefine(&self.0, guest, edit))
+    }
+
+    pub fn revise(&mut self, guest: GuestId, edit: impl FnOnce(&mut GuestSettings)) -> Outcome {
+        self.order(revise(&self.0, guest, edit))
+    }
+
+    pub fn rename(&mut self, guest: GuestId, name: &str) -> Outcome {
+        let (name, settings) = (
+            name.try_into().expect("short"),
+            self.0.guest(guest).unwrap().settings,
+        );
+        self.order(Operation::Revise {
+            guest,
+            name,
+            settings,
+        })
+    }
+
+    #[track_caller]
+    pub fn add_volume(&mut self, guest: GuestId, volume: Volume) {
+        let outcome = self.redefine(guest, |it| it.volumes.extend([volume]));
+        assert_eq!(outcome, Outcome::Done { number: guest.0 });
     }
 
     /// Gives the guest a volume, and runs it anew on the first board.
     pub fn run_with_volume(&mut self, kind: VolumeKind) {
-        let volume = Volume {
-            name: "data".try_into().expect("short"),
-            guest: GUEST,
-            kind,
-            board: SOURCE,
-            size_mib: 1,
-            image: [0; 32],
-        };
-        self.0.create_volume(&volume).expect("room");
+        self.add_volume(GUEST, volume("data", kind, SOURCE.0));
         let board = self.0.boards[usize::from(SOURCE.0)].as_mut();
         board.expect("a member").tenure = Tenure(99);
         self.run(GUEST, SOURCE);

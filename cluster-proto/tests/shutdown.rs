@@ -13,8 +13,9 @@ const RUNNING: (Phase, Wanted, u8) = (Phase::Running, Wanted::Running, 0);
 impl Scene {
     fn with_firmware() -> Self {
         let mut scene = Self::without_guests();
-        let spec = GuestSpec::new("nas".try_into().unwrap(), 400);
-        scene.order(Operation::create_guest(spec, MachineOptions::uefi([1; 16])));
+        let mut guest = NewGuest::new("nas".try_into().unwrap(), 400);
+        guest.definition.machine = MachineOptions::uefi([1; 16]);
+        scene.order(test_kit::create(guest));
         scene.run(GUEST, SOURCE);
         scene
     }
@@ -72,7 +73,7 @@ fn a_guest_that_powered_itself_off_stays_off_when_its_configuration_is_applied_a
     let mut scene = Scene::with_firmware();
     scene.power_off();
     assert_eq!(scene.last(), (EventKind::Left, Reason::PoweredOff, SOURCE));
-    scene.order(Operation::revise(GUEST, scene.guest().spec.clone(), false));
+    scene.revise(GUEST, |it| it.wanted = Wanted::Running);
     assert_eq!(scene.lifecycle(), STOPPED);
 }
 
@@ -164,18 +165,10 @@ fn a_drain_pulls_the_plug_late_and_not_after_it_has_ended() {
 }
 
 #[test]
-fn a_successor_brings_its_options_when_the_guest_has_shut_down() {
+fn a_change_brings_its_options_when_the_guest_has_shut_down() {
     let mut scene = Scene::with_firmware();
-    let by = scene.add("next");
-    scene.order(Operation::Want {
-        guest: by,
-        wanted: Wanted::Stopped,
-    });
-    scene.order(Operation::Replace {
-        guest: GUEST,
-        by,
-        now: true,
-    });
+    scene.redefine(GUEST, |it| it.machine = MachineOptions::KERNEL);
+    scene.stop(PowerOffAction::Restart, 60);
     assert!(scene.lifecycle() == RUNNING && scene.0.machine_options(GUEST).has_firmware());
     scene.power_off();
     assert_eq!(
@@ -287,7 +280,7 @@ fn a_drain_asks_a_kernel_guest_to_shut_down() {
 }
 
 #[test]
-fn a_drain_allows_the_recorded_timeout_which_a_successor_replaces() {
+fn a_drain_allows_the_recorded_timeout_which_a_change_replaces() {
     let mut scene = Scene::new();
     scene.order(Operation::SetStopTimeout {
         guest: GUEST,
@@ -296,20 +289,12 @@ fn a_drain_allows_the_recorded_timeout_which_a_successor_replaces() {
     scene.evict(Reason::Drained);
     assert_eq!(scene.0.shutdown(GUEST).unwrap().timeout_s, 660);
 
-    let by = scene.add("next");
-    scene.order(Operation::Want {
-        guest: by,
-        wanted: Wanted::Stopped,
-    });
-    scene.order(Operation::SetStopTimeout {
-        guest: by,
-        timeout_s: 360,
-    });
-    scene.order(Operation::Replace {
-        guest: GUEST,
-        by,
-        now: false,
-    });
+    scene.redefine(GUEST, |it| it.stop_timeout_s = 360);
+    assert_eq!(scene.0.stop_timeout_s(GUEST), 660);
     scene.power_off();
-    assert_eq!([GUEST, by].map(|it| scene.0.stop_timeout_s(it)), [360, 120]);
+    let other = scene.add("other");
+    assert_eq!(
+        [GUEST, other].map(|it| scene.0.stop_timeout_s(it)),
+        [360, 120]
+    );
 }

@@ -6,7 +6,7 @@ use cluster_proto::state::types::PlacementStage::{Active, Departed, Held, Leavin
 use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::{Wire as _, Writer};
 
-use crate::scene::Scene;
+use crate::scene::{Scene, stopped_guest};
 
 fn order(key: u64, generation: u32, stage: PlacementStage) -> SitePlacement {
     SitePlacement {
@@ -144,25 +144,15 @@ fn a_new_name_does_not_inherit_the_move_count_of_a_forgotten_one() {
 #[test]
 fn a_held_guest_starts_only_after_a_later_order_or_its_release() {
     let mut scene = Scene::new();
-    let spec = GuestSpec {
-        wanted: Wanted::Stopped,
-        ..GuestSpec::new("moved".try_into().unwrap(), 16)
-    };
-    let guest = GuestId(scene.0.create_guest(&spec).unwrap());
+    let moved = stopped_guest("moved", 16);
+    let guest = GuestId(scene.0.create_guest(&moved).unwrap());
     let key = SitePlacement::guest_key("moved");
     let want = |wanted| Operation::Want { guest, wanted };
     let manage = |manager| Operation::SetManager { guest, manager };
     let starts = [
         want(Wanted::Running),
         Operation::Restart { guest },
-        Operation::revise(
-            guest,
-            GuestSpec {
-                wanted: Wanted::Running,
-                ..spec.clone()
-            },
-            false,
-        ),
+        test_kit::revise(&scene.0, guest, |it| it.wanted = Wanted::Running),
         Operation::Restore {
             guest,
             id: MigrationId(1),
@@ -177,7 +167,7 @@ fn a_held_guest_starts_only_after_a_later_order_or_its_release() {
             assert_eq!(refusal(&mut scene, start.clone()), Some(Denied::Held));
         }
     }
-    assert_eq!(scene.0.guest(guest).unwrap().spec, spec);
+    assert_eq!(scene.0.guest(guest).unwrap().settings, moved.settings);
 
     scene.order(manage(Manager::Command));
     assert!(!scene.0.is_held(guest));

@@ -1,16 +1,13 @@
 //! What an operator changes while the cluster runs: boards that come and go for good, and guests that are described
 //! anew.
 
-use cluster_proto::guest_from_state::guest_definition;
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, MigrationId, Tenure, Term};
-use cluster_proto::manifest::NicRules;
+use cluster_proto::guest_from_state::manifest_guest;
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, Tenure, Term};
 use cluster_proto::state::ClusterState;
-use cluster_proto::state::page::Cursor;
-use cluster_proto::state::types::{
-    Board, Capacity, Class, Command, Denied, DeviceSpec, DiskSpec, Entry, GuestSpec, Observation,
-    Operation, Outcome, Phase, Reason, RequestId, Volume, VolumeKind, Wanted,
-};
-use cluster_proto::wire::codec::Writer;
+use cluster_proto::state::types::*;
+use test_kit::{add_volume, create, redefine, revise, volume};
+
+use crate::scene::{nic, reread};
 
 const WEB: GuestId = GuestId(0);
 
@@ -68,13 +65,17 @@ impl Scene {
     }
 
     fn make(&mut self, name: &str, memory_mib: u32, wanted: Wanted) -> GuestId {
-        let spec = GuestSpec {
-            wanted,
-            mac: [2, 0, 0, 0, 0, 1],
-            kernel: [1; 32],
-            ..GuestSpec::new(name.try_into().expect("short"), memory_mib)
-        };
-        GuestId(self.order(Operation::CreateGuest { spec }).expect("room"))
+        let mut guest = NewGuest::new(name.try_into().expect("short"), memory_mib);
+        guest.settings.wanted = wanted;
+        (guest.definition.nics, guest.definition.kernel) = ([nic(1)].into(), [1; 32]);
+        GuestId(self.order(create(guest)).expect("room"))
+    }
+
+    fn resize(&mut self, guest: GuestId, memory_mib: u32) {
+        assert_eq!(
+            self.order(redefine(&self.0, guest, |it| it.memory_mib = memory_mib)),
+            Ok(guest.0)
+        );
     }
 
     fn run(&mut self, guest: GuestId, board: BoardId) {
@@ -101,14 +102,11 @@ impl Scene {
 
     fn disk(&mut self, guest: GuestId, name: &str, kind: VolumeKind, board: BoardId) {
         let volume = Volume {
-            name: name.try_into().expect("short"),
-            guest,
-            kind,
-            board,
             size_mib: 10,
             image: [7; 32],
+            ..volume(name, kind, board.0)
         };
-        assert!(self.order(Operation::CreateVolume { volume }).is_ok());
+        assert!(self.order(add_volume(&self.0, guest, volume)).is_ok());
     }
 }
 
@@ -122,20 +120,13 @@ fn a_board_that_is_needed_is_not_removed() {
     scene.disk(db, "data", VolumeKind::Local, BoardId(1));
     assert_eq!(scene.order(dismiss(1)), Err(Denied::LocalVolume));
     assert!(scene.order(Operation::DeleteGuest { guest: db }).is_ok());
-    let only = |on: u64| Operation::Revise {
-        guest: WEB,
-        name: "web".try_into().unwrap(),
-        priority: 1,
-        apart: 0,
-        allowed: BoardSet(on),
-        wanted: Wanted::Running,
-        stay: false,
-    };
-    assert!(scene.order(only(0b10)).is_ok());
+    let only =
+        |scene: &mut Scene, on| scene.order(revise(&scene.0, WEB, |it| it.allowed = BoardSet(on)));
+    assert!(only(&mut scene, 0b10).is_ok());
     assert_eq!(scene.order(dismiss(1)), Err(Denied::NoBoard));
-    assert!(scene.order(only(0b11)).is_ok());
+    assert!(only(&mut scene, 0b11).is_ok());
     assert!(scene.order(dismiss(1)).is_ok());
-    assert_eq!(scene.0.guest(WEB).unwrap().spec.allowed, BoardSet(0b1));
+    assert_eq!(scene.0.guest(WEB).unwrap().settings.allowed, BoardSet(0b1));
     scene.gone(WEB);
     assert_eq!(
         scene.order(dismiss(0)),
@@ -163,96 +154,65 @@ fn a_removed_board_comes_back_by_a_newer_description_alone() {
 }
 
 #[test]
-fn a_guest_is_replaced_when_it_ends_and_keeps_its_name_and_place() {
+fn a_guest_is_changed_when_it_ends_and_keeps_its_name_and_place() {
     let mut scene = Scene::new(2);
-    let next = scene.make("web.next", 400, Wanted::Stopped);
-    scene.disk(next, "root", VolumeKind::Ephemeral, BoardId(0));
-    let replace = |now| Operation::Replace {
-        guest: WEB,
-        by: next,
-        now,
-    };
-    assert!(scene.order(replace(false)).is_ok());
-    assert_eq!(scene.0.guest(WEB).unwrap().spec.memory_mib, 200, "it runs");
-    let stay = Operation::Revise {
-        guest: WEB,
-        name: "web".try_into().unwrap(),
-        priority: 1,
-        apart: 0,
-        allowed: BoardSet(0),
-        wanted: Wanted::Running,
-        stay: true,
-    };
-    assert!(scene.order(stay).is_ok());
-    let start = Operation::Want {
-        guest: next,
-        wanted: Wanted::Running,
-    };
-    assert_eq!(scene.order(start), Err(Denied::Invalid));
+    scene.resize(WEB, 400);
+    scene.disk(WEB, "root", VolumeKind::Ephemeral, BoardId(0));
+    assert_eq!(
+        (
+            scene.0.definition(WEB).memory_mib,
+            scene.0.volumes().count()
+        ),
+        (200, 0),
+        "it runs"
+    );
+    assert!(
+        scene
+            .order(revise(&scene.0, WEB, |it| it.stay = true))
+            .is_ok()
+    );
 
-    assert!(scene.order(replace(true)).is_ok());
+    let restart = Operation::Stop {
+        guest: WEB,
+        then: PowerOffAction::Restart,
+        timeout_s: 60,
+    };
+    assert!(scene.order(restart).is_ok());
     assert!(scene.0.forced_shutdown(WEB).is_some());
     scene.gone(WEB);
     let guest = scene.0.guest(WEB).unwrap();
     assert_eq!(
-        (guest.spec.name.as_str(), guest.spec.memory_mib),
+        (guest.name.as_str(), scene.0.definition(WEB).memory_mib),
         ("web", 400)
     );
     assert_eq!(
-        (guest.wanted, guest.phase),
-        (Wanted::Running, Phase::Unowned)
+        (guest.wanted, guest.phase, guest.pending),
+        (Wanted::Running, Phase::Unowned, None)
     );
-    assert!(scene.0.guest(next).is_none());
-    assert!(scene.0.is_to_stay(WEB) && !scene.0.is_to_stay(next));
-    let volumes: Vec<_> = scene
-        .0
-        .volumes
-        .iter()
-        .flatten()
-        .map(|it| it.guest)
-        .collect();
-    assert_eq!(volumes, [WEB]);
+    assert!(scene.0.is_to_stay(WEB));
+    assert!(scene.0.all_volumes().map(|it| it.guest).eq([WEB]));
 }
 
 #[test]
-fn whatever_ends_a_guest_puts_its_successor_in_its_place_and_removing_it_removes_both() {
+fn whatever_ends_a_guest_applies_its_last_change_and_removing_it_frees_all_definitions() {
+    let definitions = |scene: &Scene| scene.0.definitions.iter().flatten().count();
     let mut scene = Scene::new(2);
-    let first = scene.make("first", 400, Wanted::Stopped);
-    let second = scene.make("second", 500, Wanted::Stopped);
-    let replace = |by| Operation::Replace {
-        guest: WEB,
-        by,
-        now: false,
-    };
-    assert!(scene.order(replace(first)).is_ok());
-    assert!(scene.order(replace(second)).is_ok());
-    assert!(scene.0.guest(first).is_none(), "it is not wanted any more");
+    scene.resize(WEB, 400);
+    scene.resize(WEB, 500);
+    assert_eq!(definitions(&scene), 2, "the first change is dropped");
     let tenure = scene.0.tenure(BoardId(0));
     scene.apply(Command::Fence {
         board: BoardId(0),
         tenure,
         reason: Reason::Silent,
     });
-    assert_eq!(scene.0.guest(WEB).unwrap().spec.memory_mib, 500);
+    assert_eq!(
+        (scene.0.definition(WEB).memory_mib, definitions(&scene)),
+        (500, 1)
+    );
 
-    let third = scene.make("third", 600, Wanted::Stopped);
     scene.run(WEB, BoardId(1));
-    assert!(scene.order(replace(third)).is_ok());
-    let other = scene.make("other", 100, Wanted::Stopped);
-    let both = Operation::Replace {
-        guest: other,
-        by: third,
-        now: false,
-    };
-    assert_eq!(scene.order(both), Err(Denied::Invalid), "it is web's");
-    let restore = Operation::Restore {
-        guest: third,
-        id: MigrationId::of_file(1),
-        class: Class::NONE,
-        to: None,
-    };
-    assert_eq!(scene.order(restore), Err(Denied::Invalid));
-    assert!(scene.order(Operation::DeleteGuest { guest: other }).is_ok());
+    scene.resize(WEB, 600);
     let stop = Operation::Want {
         guest: WEB,
         wanted: Wanted::Stopped,
@@ -260,7 +220,7 @@ fn whatever_ends_a_guest_puts_its_successor_in_its_place_and_removing_it_removes
     assert!(scene.order(stop).is_ok());
     scene.gone(WEB);
     assert!(scene.order(Operation::DeleteGuest { guest: WEB }).is_ok());
-    assert_eq!(scene.0.guests().count(), 0);
+    assert_eq!((scene.0.guests().count(), definitions(&scene)), (0, 0));
 }
 
 #[test]
@@ -273,44 +233,29 @@ fn what_a_guest_has_besides_is_described_and_travels() {
         multicast: Some(5000),
         ..NicRules::default()
     };
-    let device_spec = DeviceSpec {
-        virtio_console: true,
-        entropy: false,
-        cards: [[2, 0, 0, 0, 0, 9]].into_iter().collect(),
-        disks: [DiskSpec {
-            read_only: true,
-            overlay_mib: None,
-            serial: "db-root".try_into().unwrap(),
-        }]
-        .into_iter()
-        .collect(),
-        rules: [NicRules::default(), rules.clone()].into_iter().collect(),
-    };
-    let equip = |guest| Operation::Equip {
-        guest,
-        devices: device_spec.clone(),
-    };
-    assert_eq!(scene.order(equip(WEB)), Err(Denied::Running));
-    assert!(scene.order(equip(db)).is_ok());
-    let guest = guest_definition(&scene.0, db).unwrap().guest;
+    let equip = redefine(&scene.0, db, |it| {
+        (it.virtio_console, it.entropy) = (true, false);
+        it.nics.extend([Nic {
+            rules: rules.clone(),
+            ..nic(9)
+        }]);
+        (it.volumes[0].read_only, it.volumes[0].serial) = (true, "db-root".try_into().unwrap());
+    });
+    assert!(scene.order(equip).is_ok());
+    let guest = manifest_guest(&scene.0, db, scene.0.definition(db))
+        .unwrap()
+        .guest;
     assert_eq!((guest.memory.get(), guest.nics.len()), (120, 2));
     assert_eq!((guest.virtio_console, guest.entropy), (true, false));
     assert!(guest.disks[0].read_only);
     assert!(guest.nics[0].rules.is_default() && guest.nics[1].rules == rules);
     assert_eq!(guest.disks[0].serial.as_str(), "db-root");
 
+    scene.resize(WEB, 400);
     scene.apply(Command::Clock {
         at: 1_800_000_000_000,
     });
-    let (mut copy, mut at) = (Box::new(ClusterState::<8, 4, 4>::new()), Cursor::START);
-
-    let mut scratch = [0; 600];
-    while at != Cursor::END {
-        let mut page = Writer::new(&mut scratch);
-        at = scene.0.write_page(at, &mut page);
-        copy.read_page(page.bytes()).unwrap();
-    }
-    assert_eq!(copy, scene.0);
+    assert_eq!(reread(&scene.0), *scene.0);
 }
 
 /// A board with a tenure that is removed is out; the next life under its number begins anew.

@@ -73,8 +73,18 @@ fn create_group() -> Operation {
         addresses: Some(AddressRange { first, count: 9 }),
         manager: Manager::File,
     };
-    let template = Template::Copy { guest: GuestId(3) };
-    Operation::CreateGroup { spec, template }
+    Operation::CreateGroup {
+        spec,
+        original: GuestId(3),
+    }
+}
+
+fn create_guest() -> Operation {
+    let mut guest = test_kit::new_guest("db", [7; 32]);
+    guest.definition.command_line = "quiet".try_into().unwrap();
+    guest.definition.nics = [crate::scene::nic(9)].into();
+    guest.definition.volumes = [test_kit::volume("data", VolumeKind::Replicated, 2)].into();
+    test_kit::create(guest)
 }
 
 fn status() -> Status {
@@ -367,6 +377,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
             one,
             Message::Request(Request::EndGrace { board: BoardId(2) }),
         ),
+        ("create-guest", one, order(create_guest())),
     ];
     let auth = ClusterKey::new(&key());
     let incarnation = Incarnation(0xb1);

@@ -89,7 +89,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             _ => return false,
         };
         let (state, here) = (self.node.cluster_state(), self.node.board());
-        state.volumes.all().any(|it| {
+        state.volumes().any(|it| {
             volumes.contains(&it.name)
                 && state.boards_of(it).has(here)
                 && !state.may_replace_contents(it.guest)
@@ -103,7 +103,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         };
         let (state, here) = (self.node.cluster_state(), self.node.board());
-        state.volumes.iter().flatten().any(|it| {
+        state.volumes().any(|it| {
             it.kind == VolumeKind::Replicated
                 && volumes.contains(&it.name)
                 && state.boards_of(it).has(here)

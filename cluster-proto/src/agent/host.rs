@@ -39,7 +39,7 @@ use crate::service::silent::SilentGuests;
 use crate::service::{SaveRefusal, StartError};
 use crate::state::ClusterState;
 use crate::state::readiness::Readiness;
-use crate::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
+use crate::state::types::{Digest, Protection, Reason, ReplicaObstacle};
 #[cfg(doc)]
 use crate::{agent::Agent, node::Local};
 
@@ -174,11 +174,6 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
 
     /// The progress of the guest's latest migration from or to this board.
     fn progress(&self, _: GuestId) -> Option<Progress> {
-        None
-    }
-
-    /// The device spec with which this board would start a guest; `None` if it could not start it.
-    fn devices(&self, _: GuestId, _: &ClusterState<B, G, D>) -> Option<DeviceSpec> {
         None
     }
 
@@ -323,6 +318,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// disk.
     fn volume_readiness(&self, _: &ClusterState<B, G, D>, _: GuestId) -> Readiness {
         Readiness::Ready
+    }
+
+    /// True if this board's pool lacks a replicated volume that the guest's pending change adds.
+    fn lacks_gained_volume(&self, _: &ClusterState<B, G, D>, _: GuestId) -> bool {
+        false
     }
 
     /// The error message of the guest's last start on this board; empty if it succeeded.

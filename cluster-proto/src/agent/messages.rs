@@ -3,7 +3,6 @@
 use super::host::AgentHost;
 use super::{Agent, EffectSink, node_and_out};
 use crate::ids::GuestSet;
-use crate::limits::MAX_DEVICE_SPEC;
 use crate::service::load::{MAX_COUNTS, MAX_HISTORIES, MAX_LOAD};
 use crate::service::nics::MAX_NIC_COUNTERS;
 use crate::service::{
@@ -65,21 +64,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(ServiceMessage::Follow { guest }) => {
                 let progress = host.progress(guest);
                 self.send_message(from, &ServiceMessage::Goes { guest, progress }, host);
-            }
-            Ok(ServiceMessage::AskGear { guest }) => {
-                let mut buffer = [0; MAX_DEVICE_SPEC];
-                let device_spec = encode_optional(
-                    host.devices(guest, self.node.cluster_state()).as_ref(),
-                    &mut buffer,
-                );
-                self.send_message(
-                    from,
-                    &ServiceMessage::Geared {
-                        guest,
-                        devices: device_spec,
-                    },
-                    host,
-                );
             }
             Ok(ServiceMessage::AskCards { guest }) => {
                 let mut buffer = [0; MAX_NIC_COUNTERS];
@@ -209,7 +193,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Media { .. }
                 | ServiceMessage::Diagnosis { .. }
                 | ServiceMessage::Goes { .. }
-                | ServiceMessage::Geared { .. }
                 | ServiceMessage::Counted { .. }
                 | ServiceMessage::Suspended { .. }
                 | ServiceMessage::Awake { .. }

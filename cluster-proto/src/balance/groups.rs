@@ -40,7 +40,7 @@ impl GroupScaling {
                 self.scalers[id.at()] = GroupScaler::NEW;
             }
             let Some(group) = group else { continue };
-            let vcpus = state.guest(group.template).map_or(1, |it| it.spec.vcpus);
+            let vcpus = state.definition(group.template).vcpus;
             let policy = GroupPolicy {
                 min: group.spec.min,
                 max: group.spec.max,

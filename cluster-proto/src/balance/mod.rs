@@ -422,7 +422,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         // A span of microseconds in seconds is far below 2^63.
         let lasts = ((lasted.0 / 1_000_000) as i64).min(HORIZON_S);
         let saves = gain * lasts + usual * (HORIZON_S - lasts);
-        let costs = i64::from(state.guest(guest)?.spec.memory_mib) * COPY_COST;
+        let costs = i64::from(state.definition(guest).memory_mib) * COPY_COST;
         let again = REPEAT_PENALTY * ((1 << today) - 1);
         Some(saves - costs - again).filter(|pays| *pays > 0)
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::contention::CORE;
 use crate::ids::{BoardSet, Incarnation, MigrationId, Tenure};
 use crate::service::time::FIRST_MS;
-use crate::state::types::{CapLimits, Capacity, Command, GuestSpec, Protection, Reason, Standby};
+use crate::state::types::{CapLimits, Capacity, Command, NewGuest, Protection, Reason, Standby};
 
 const ALPHA: BoardId = BoardId(0);
 const BETA: BoardId = BoardId(1);
@@ -42,7 +42,7 @@ impl Scene {
     }
 
     fn guest(&mut self, id: GuestId) -> &mut Guest {
-        self.cluster_state.guests[id.at()].guest.as_mut().unwrap()
+        self.cluster_state.guest_mut(id).unwrap()
     }
 
     fn put(&mut self, id: GuestId, board: BoardId) {
@@ -103,11 +103,10 @@ fn board_of(cores: u16) -> Board {
     }
 }
 
-fn spec(name: &str) -> GuestSpec {
-    GuestSpec {
-        vcpus: 2,
-        ..GuestSpec::new(name.try_into().unwrap(), 256)
-    }
+fn spec(name: &str) -> NewGuest {
+    let mut guest = NewGuest::new(name.try_into().unwrap(), 256);
+    guest.definition.vcpus = 2;
+    guest
 }
 
 #[test]
@@ -137,7 +136,11 @@ fn uneven_boards_are_no_reason() {
 #[test]
 fn small_guests_go_before_large_ones() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    scene.guest(GuestId(0)).spec.memory_mib = 2_048;
+    scene
+        .cluster_state
+        .definition_mut(GuestId(0))
+        .unwrap()
+        .memory_mib = 2_048;
     let (_, relief) = scene.run(600).unwrap();
     assert_eq!(relief.guest, GuestId(1));
 }
@@ -145,7 +148,7 @@ fn small_guests_go_before_large_ones() {
 #[test]
 fn who_was_moved_rests_and_is_moved_four_times_a_day_at_most() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    scene.guest(GuestId(1)).spec.allowed = BoardSet(ALPHA.bit());
+    scene.guest(GuestId(1)).settings.allowed = BoardSet(ALPHA.bit());
     let mut times = Vec::new();
     while scene.now.0 < DAY.0 && scene.run(DAY.0 / 1_000_000).is_some() {
         times.push(scene.now);
@@ -164,22 +167,20 @@ fn who_was_moved_rests_and_is_moved_four_times_a_day_at_most() {
 #[test]
 fn who_is_to_stay_is_left_alone_and_others_go() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    scene.cluster_state.extensions[0].stay = true;
+    scene.guest(GuestId(0)).settings.stay = true;
     let (_, relief) = scene.run(600).unwrap();
     assert_eq!(relief.guest, GuestId(1));
     let mut scene = Scene::new(&[1_500, 1_500]);
-    scene
-        .cluster_state
-        .extensions
-        .iter_mut()
-        .for_each(|it| it.stay = true);
+    for id in [0, 1] {
+        scene.guest(GuestId(id)).settings.stay = true;
+    }
     assert_eq!(scene.run(24 * 3_600), None);
 }
 
 #[test]
 fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    let protection = &mut scene.cluster_state.extensions[0].protection;
+    let protection = &mut scene.guest(GuestId(0)).protection;
     protection.wanted = Protection::Memory;
     protection.backup = Some(Standby {
         id: MigrationId(1),
@@ -187,7 +188,7 @@ fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
         tenure: Tenure(1),
         ready: true,
     });
-    let one = scene.guest(GuestId(0)).spec.memory_mib;
+    let one = scene.cluster_state.definition(GuestId(0)).memory_mib;
     scene.cluster_state.boards[BETA.at()]
         .as_mut()
         .unwrap()
@@ -206,16 +207,11 @@ fn scaling(wants: &[u32], placed: &[usize]) -> (Scene, Controller<4, 8>) {
     for board in BOARDS {
         scene.cluster_state.boards[board.at()] = Some(board_of(1));
     }
-    for guest in scene
-        .cluster_state
-        .guests
-        .iter_mut()
-        .flat_map(|it| &mut it.guest)
-    {
-        guest.spec.vcpus = 1;
+    for definition in scene.cluster_state.definitions.iter_mut().flatten() {
+        definition.vcpus = 1;
     }
     scene.cluster_state.settings.balances = true;
-    scene.cluster_state.extensions[0].limits = Some(CapLimits {
+    scene.guest(GuestId(0)).limits = Some(CapLimits {
         least: 50,
         most: 100,
     });
@@ -321,8 +317,9 @@ fn a_new_leader_knows_who_was_moved_today() {
         scene.guest(GuestId(0)).reason = Reason::Balanced;
 
         for at in hours {
-            scene.cluster_state.index = scene.cluster_state.index.next();
-            scene.cluster_state.remember_migration(GuestId(0));
+            let index = scene.cluster_state.index.next();
+            scene.cluster_state.index = index;
+            scene.guest(GuestId(0)).moves.push(index).unwrap();
             scene
                 .cluster_state
                 .record_timestamp(FIRST_MS + at * HOUR_MS);

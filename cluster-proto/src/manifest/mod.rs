@@ -10,7 +10,6 @@
 
 mod codec;
 mod disk;
-mod nic;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +18,7 @@ use crate::limits::{BOARDS, GUESTS, IMAGES, IMAGES_PER_GUEST, REJOIN_GRACE_MS};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 use heapless::Vec;
 
-pub use crate::state::nic_rules::NicRules;
+pub use crate::state::nics::{Nic, NicRules};
 use crate::state::types::{
     CONTAINER_SERIAL, GroupSpec, GuestPolicy, ServiceSpec, VolumeOptionList,
 };
@@ -35,7 +34,6 @@ pub use codec::{
     encode,
 };
 pub use disk::{Backing, Disk};
-pub use nic::{Nic, addresses_of, rules_of};
 
 /// Most boards in a cluster, witnesses among them.
 pub const MAX_BOARDS: usize = 16;

@@ -361,7 +361,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .guests()
             .filter(|(_, _, guest)| waits(guest))
             .map(|(id, _, guest)| QueuePosition {
-                priority: Reverse(guest.spec.priority),
+                priority: Reverse(guest.settings.priority),
                 is_rebooting: Reverse(guest.cause() == Reason::Reset),
                 guest: id,
             })

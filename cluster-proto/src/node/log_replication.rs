@@ -511,11 +511,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 debug_assert!(false, "an agreed entry is in the log until it is applied");
                 return;
             };
-            let insertions = self.cluster_state.volumes.insertions();
+            let volumes_added_at = self.cluster_state.volumes_added_at;
             if let Some((id, outcome)) = self.cluster_state.apply(next, &entry) {
                 self.answer(&id, outcome, out);
             }
-            if self.cluster_state.volumes.insertions() != insertions {
+            if self.cluster_state.volumes_added_at != volumes_added_at {
                 self.volumes.created_at = next;
             }
         }

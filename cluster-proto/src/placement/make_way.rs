@@ -25,7 +25,7 @@ pub fn make_way<const B: usize, const G: usize, const D: usize>(
             (guest.phase, guest.wanted, guest.failures) == (Phase::Unowned, Wanted::Running, 0)
                 && state.replicas(id).is_some_and(|it| it.boards.has(*board))
                 && verdict(state, id, *board) == Verdict::Full
-                && guest.spec.memory_mib <= free_mib(state, *board)
+                && state.definition(id).memory_mib <= free_mib(state, *board)
         })
     };
     let mut queue = Deque::<BoardId, B>::new();

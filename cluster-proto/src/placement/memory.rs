@@ -31,9 +31,9 @@ pub(crate) fn anti_affinity_conflict<const B: usize, const G: usize, const D: us
     id: GuestId,
     board: BoardId,
 ) -> Option<GuestId> {
-    let group = Some(state.guest(id)?.spec.apart).filter(|it| *it != 0)?;
+    let group = Some(state.guest(id)?.settings.apart).filter(|it| *it != 0)?;
     let mut there = state.bound_to(board);
-    let other = there.find(|other| other.0 != id && other.2.spec.apart == group);
+    let other = there.find(|other| other.0 != id && other.2.settings.apart == group);
     other.map(|other| other.0)
 }
 
@@ -53,8 +53,8 @@ pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     // There are no more than guests.
     let extra_replicas = state.replica_count(board).saturating_sub(RESERVED_REPLICAS) as u32;
     let own = services + extra_replicas * REPLICA_MEMORY_MIB;
-    there.fold(images.saturating_add(own), |sum, (_, _, guest)| {
-        sum.saturating_add(guest.spec.memory_mib)
+    there.fold(images.saturating_add(own), |sum, (id, ..)| {
+        sum.saturating_add(state.definition(id).memory_mib)
     })
 }
 

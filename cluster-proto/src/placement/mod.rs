@@ -14,7 +14,8 @@ use crate::shares::keeps_caps;
 use crate::state::ClusterState;
 use crate::state::class::{Class, Incompatibility};
 use crate::state::events::{Event, EventKind};
-use crate::state::records::{Board, Guest, Migration, Phase, Reason, VolumeKind, Wanted};
+use crate::state::records::{Board, Migration, Phase, Reason, Wanted};
+use crate::state::types::Guest;
 
 mod make_way;
 mod memory;
@@ -161,10 +162,7 @@ pub fn pinned_by_volume<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     guest: GuestId,
 ) -> Option<BoardId> {
-    let local = state
-        .volumes_of(guest)
-        .find(|it| it.kind == VolumeKind::Local);
-    local.map(|volume| volume.board)
+    state.definition(guest).local_board()
 }
 
 /// True if a guest has local or replicated volumes.
@@ -184,7 +182,6 @@ fn hard_constraint<'a, const B: usize, const G: usize, const D: usize>(
     board: BoardId,
 ) -> Result<&'a Board, Verdict> {
     let entry = state.board(board).ok_or(Verdict::Absent)?;
-    let spec = &guest.spec;
     if entry.witness {
         return Err(Verdict::Witness);
     }
@@ -200,7 +197,7 @@ fn hard_constraint<'a, const B: usize, const G: usize, const D: usize>(
     if entry.drained {
         return Err(Verdict::Drained);
     }
-    if !spec.allowed.is_empty() && !spec.allowed.has(board) {
+    if !guest.settings.allows(board) {
         return Err(Verdict::NotAllowed);
     }
     Ok(entry)
@@ -213,7 +210,7 @@ pub fn shares_cores<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     board: BoardId,
 ) -> Option<(u16, u16)> {
-    let need = state.guest(id)?.spec.vcpus;
+    let need = state.definition(id).vcpus;
     let has = state.board(board)?.capacity.cores;
     (need > has).then_some((need, has))
 }

@@ -5,7 +5,7 @@ use super::{hard_constraint, others_on, shares_cores};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::BOARD_GUESTS;
 use crate::state::ClusterState;
-use crate::state::records::{Board, Guest};
+use crate::state::types::{Board, Guest};
 
 /// The board on which the fewest guests must be preempted for guest `id`, and the first of them. Ties go to a board
 /// with a core for each vCPU. A guest that conflicts by anti-affinity must always leave.
@@ -40,8 +40,9 @@ fn victims<const B: usize, const G: usize, const D: usize>(
     board: BoardId,
     entry: &Board,
 ) -> Option<(usize, GuestId)> {
-    let must = |other: &Guest| guest.spec.apart != 0 && other.spec.apart == guest.spec.apart;
-    let lower = |other: &Guest| other.spec.priority < guest.spec.priority;
+    let must =
+        |other: &Guest| guest.settings.apart != 0 && other.settings.apart == guest.settings.apart;
+    let lower = |other: &Guest| other.settings.priority < guest.settings.priority;
     let others = || state.owned_by(board).filter(move |other| other.0 != id);
     // A guest that is still migrating to the board cannot be told to leave it.
     let arrives = |other: &Guest| other.owner != board;
@@ -71,7 +72,7 @@ fn victims<const B: usize, const G: usize, const D: usize>(
     while !is_enough(&guests, count) {
         let (victim, ..) = others()
             .filter(|(other_id, _, other)| guests[other_id.at()] && lower(other))
-            .min_by_key(|(_, _, other)| other.spec.priority)?;
+            .min_by_key(|(_, _, other)| other.settings.priority)?;
         guests[victim.at()] = false;
         count += 1;
         first = next(first, victim);

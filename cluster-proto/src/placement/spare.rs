@@ -42,7 +42,9 @@ pub fn failover_targets<const B: usize, const G: usize, const D: usize>(
         let (id, _, _) = state
             .owned_by(lost)
             .filter(|(id, _, guest)| !is_done[id.at()] && guest.wanted == Wanted::Running)
-            .max_by_key(|(_, _, guest)| (guest.spec.priority, guest.spec.memory_mib))?;
+            .max_by_key(|(id, _, guest)| {
+                (guest.settings.priority, state.definition(*id).memory_mib)
+            })?;
         let room = state.boards().find(|&(board, entry)| {
             let mut guests = guests_on(state, board);
             for (at, _) in goes.iter().enumerate().filter(|it| *it.1 == Some(board)) {

@@ -39,7 +39,7 @@ pub fn displaces_standby<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     board: BoardId,
 ) -> bool {
-    let group = |id| state.guest(id).map_or(0, |it| it.spec.apart);
+    let group = |id| state.guest(id).map_or(0, |it| it.settings.apart);
     let kept = || state.standbys_on(board).filter(|other| *other != id);
     let is_apart = |other| group(id) != 0 && group(other) == group(id);
     kept().next().is_some()
@@ -60,7 +60,10 @@ pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     let sent = state.owned_by(owner).filter(|other| is_backed(other.0));
     let may = owner != board
         && kept.count().max(sent.count()) < BOARD_STANDBYS
-        && state.volumes_allow(id, state.protection_state(id).wanted)
+        && state
+            .protection_state(id)
+            .wanted
+            .suits(state.definition(id))
         && matches!(verdict_live(state, id, board), Verdict::Fits { .. });
     may.then(|| free_mib_with_standbys(state, board, Some(id)))?
 }

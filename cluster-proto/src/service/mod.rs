@@ -232,18 +232,6 @@ tagged! {
         },
         /// How late is it?
         15 => AskTime {},
-        /// From a tool: what has a guest beyond its description in the cluster state?
-        16 => AskGear {
-            /// Which.
-            guest: GuestId,
-        },
-        /// Answers [`AskGear`](Self::AskGear).
-        17 => Geared {
-            /// Which guest.
-            guest: GuestId,
-            /// Its [`DeviceSpec`](crate::state::types::DeviceSpec), encoded; nothing if the board could not start it.
-            devices: &'a [u8],
-        },
         /// From a tool: what has passed a guest's network cards?
         18 => AskCards {
             /// Which guest's.

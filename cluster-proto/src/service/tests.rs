@@ -86,7 +86,6 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             }),
         },
         ServiceMessage::AskTime {},
-        ServiceMessage::AskGear { guest },
         ServiceMessage::AskCards { guest },
         ServiceMessage::AskSuspended {},
         ServiceMessage::Suspended {

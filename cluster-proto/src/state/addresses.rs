@@ -5,10 +5,11 @@ use core::net::Ipv4Addr;
 use heapless::Vec;
 
 use super::ClusterState;
-use super::records::{Denied, Phase};
+use super::definition::Definition;
+use super::records::Denied;
 use crate::ids::{GroupId, GuestId, ServiceId};
 use crate::limits::DNS_SERVERS;
-use crate::values::devices::{Ipv4Cidr, MAX_NICS};
+use crate::values::devices::Ipv4Cidr;
 use crate::wire::codec::record;
 
 record! {
@@ -33,9 +34,6 @@ impl NicAddress {
         Ipv4Cidr::new(self.address.into(), self.prefix, gateway).is_ok()
     }
 }
-
-/// A guest's configured addresses, by NIC index. NICs beyond the end have none.
-pub type NicAddresses = Vec<Option<NicAddress>, MAX_NICS, u8>;
 
 record! {
     /// Consecutive addresses of one subnet.
@@ -86,17 +84,6 @@ impl AddressRange {
     }
 }
 
-/// One of a guest's NICs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GuestNic {
-    /// Its position among the guest's NICs.
-    pub index: usize,
-    /// Its MAC address.
-    pub mac: [u8; 6],
-    /// Its VLAN; `None` if it is untagged or a trunk.
-    pub vlan: Option<u16>,
-}
-
 /// Who has been given an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AddressUser {
@@ -108,32 +95,19 @@ pub(crate) enum AddressUser {
     Group(GroupId),
 }
 
+impl Definition {
+    /// The configured addresses of its NICs, each with its VLAN.
+    pub fn addresses(&self) -> impl Iterator<Item = (&NicAddress, Option<u16>)> {
+        let nics = self.nics.iter();
+        nics.filter_map(|it| Some((it.address.as_ref()?, it.rules.vlan)))
+    }
+}
+
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// A guest's NICs, in order.
-    pub fn nics(&self, id: GuestId) -> impl Iterator<Item = GuestNic> {
-        let device_spec = self.device_spec(id);
-        let first = self.guest(id).map(|guest| &guest.spec.mac);
-        let macs = first
-            .into_iter()
-            .chain(device_spec.map_or(&[][..], |it| &it.cards));
-        let macs = macs.filter(|mac| **mac != [0; 6]).enumerate();
-        macs.map(move |(index, &mac)| GuestNic {
-            index,
-            mac,
-            vlan: device_spec.and_then(|it| it.rules.get(index)?.vlan),
-        })
-    }
-
-    /// A guest's configured addresses, by NIC index. The last entry is never `None`.
-    #[must_use]
-    pub fn nic_addresses(&self, id: GuestId) -> &[Option<NicAddress>] {
-        self.options.get(id.at()).map_or(&[], |it| &it.addresses)
-    }
-
     /// The configured address of the NIC with index `nic`.
     #[must_use]
     pub fn nic_address(&self, id: GuestId, nic: usize) -> Option<&NicAddress> {
-        self.nic_addresses(id).get(nic)?.as_ref()
+        self.definition(id).nics.get(nic)?.address.as_ref()
     }
 
     /// Everybody who has been given `address` in `vlan`. Boards' addresses are not in the cluster state.
@@ -156,54 +130,33 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .chain(groups.map(|it| AddressUser::Group(it.0)))
     }
 
-    pub(super) fn vlan_of(&self, id: GuestId, nic: usize) -> Option<u16> {
-        self.device_spec(id)?.rules.get(nic)?.vlan
+    /// The VLAN of the NIC with index `nic`; `None` if it is untagged or a trunk.
+    #[must_use]
+    pub fn vlan_of(&self, id: GuestId, nic: usize) -> Option<u16> {
+        self.definition(id).nics.get(nic)?.rules.vlan
     }
 
+    /// True if a guest has that address now, or gets it at its next start.
     pub(super) fn has_address(&self, id: GuestId, address: [u8; 4], vlan: Option<u16>) -> bool {
-        self.nic_addresses(id).iter().enumerate().any(|(nic, own)| {
-            own.as_ref().is_some_and(|it| it.address == address) && self.vlan_of(id, nic) == vlan
-        })
+        let mut own = self.definitions_of(id).flat_map(Definition::addresses);
+        own.any(|it| (it.0.address, it.1) == (address, vlan))
     }
 
-    /// Sets the addresses of a guest without an owner. It may share them with the guest that it `replaces`.
-    ///
-    /// # Errors
-    /// `Unknown`, `Running`, `AddressTaken`, and `Invalid` for a bad address, a missing NIC or a guest of a group.
-    pub(crate) fn set_addresses(
-        &mut self,
-        id: GuestId,
-        addresses: &NicAddresses,
-        replaces: Option<GuestId>,
-    ) -> Result<u16, Denied> {
-        if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
-            return Err(Denied::Running);
-        }
-        let used = addresses
-            .iter()
-            .rposition(Option::is_some)
-            .map_or(0, |last| last + 1);
-        let are_valid = addresses.iter().flatten().all(NicAddress::is_valid);
-        if !are_valid || used > self.nics(id).count() || self.belongs_to_group(id) {
-            return Err(Denied::Invalid);
-        }
-        let sharers = [
-            Some(id),
-            replaces,
-            replaces.and_then(|it| self.successor(it)),
-        ];
-        let may_share =
-            |user| matches!(user, AddressUser::Guest(other) if sharers.contains(&Some(other)));
-        let wanted = |nic: usize| Some((addresses[nic].as_ref()?.address, self.vlan_of(id, nic)));
-        for nic in 0..used {
-            if let Some((address, vlan)) = wanted(nic)
-                && (!self.address_users(address, vlan).all(may_share)
-                    || (0..nic).any(|it| wanted(it) == wanted(nic)))
+    /// Checks that a definition has no address twice, and none of anybody but the guest `id`.
+    pub(super) fn check_addresses(
+        &self,
+        id: Option<GuestId>,
+        definition: &Definition,
+    ) -> Result<(), Denied> {
+        let wanted = || definition.addresses().map(|it| (it.0.address, it.1));
+        let is_own = |user| Some(user) == id.map(AddressUser::Guest);
+        for (at, (address, vlan)) in wanted().enumerate() {
+            if !self.address_users(address, vlan).all(is_own)
+                || wanted().take(at).any(|it| it == (address, vlan))
             {
                 return Err(Denied::AddressTaken);
             }
         }
-        self.options_mut(id)?.addresses = addresses.iter().take(used).cloned().collect();
-        Ok(id.0)
+        Ok(())
     }
 }

@@ -25,8 +25,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.is_shutting_down() {
             self.advance_cluster_shutdown();
         }
-        self.promote_successors();
-        self.volumes.reindex();
+        self.promote_pending_changes();
         self.reconcile_keepers();
         self.finish_replica_moves();
         // These two are frequent, and affect no standby, service or group.
@@ -277,7 +276,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     if matches!(guest.origin, Origin::Restored { .. }) {
                         guest.wanted = Wanted::Running;
                     }
-                    self.record_life(id, |life, _| life.has_run = true);
+                    guest.has_run = true;
                     self.record_event(EventKind::Ran, Reason::None, owner, Some(id));
                 }
             }

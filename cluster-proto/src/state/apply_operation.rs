@@ -2,24 +2,20 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::machine_options::MachineOptions;
+use super::groups::Template;
 use super::operation::Operation;
-use super::records::{Denied, Guest, GuestSpec, NO_NUMBER, Outcome, Phase, Reason, Share, Wanted};
-use super::updates::GuestUpdate;
+use super::records::{Denied, NO_NUMBER, Outcome, Reason, Share, Wanted};
 use crate::ids::{BoardId, GuestId};
 use crate::limits;
-
-/// The largest memory of a guest, in MiB.
-const GUEST_MIB_MAX: u32 = 1 << 20;
-const GUEST_VCPUS_MAX: u16 = 64;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies an operator's command.
     pub(super) fn apply_operation(&mut self, operation: &Operation) -> Outcome {
         let result = match operation {
             _ if self.would_start_held_guest(operation) => Err(Denied::Held),
-            Operation::CreateGuest { spec } => self.add_guest(spec, &MachineOptions::KERNEL),
-            Operation::CreateMachine { spec, machine } => self.add_guest(spec, machine),
+            Operation::Stage { part } => self.stage(part),
+            Operation::Commit { part } => self.commit(part),
+            Operation::DiscardChange { guest, expected } => self.discard_change(*guest, *expected),
             Operation::SetPowerOffAction { guest, action } => {
                 self.set_power_off_action(*guest, *action)
             }
@@ -87,8 +83,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.record_operator_event(EventKind::disarm(*on), None, None);
                 Ok(NO_NUMBER)
             }
-            Operation::CreateVolume { volume } => self.create_volume(volume),
-            Operation::DeleteVolume { volume } => self.delete_volume(*volume),
             Operation::HoldImage {
                 digest,
                 size,
@@ -118,27 +112,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::Revise {
                 guest,
                 name,
-                priority,
-                apart,
-                allowed,
-                wanted,
-                stay,
-            } => {
-                let update = GuestUpdate {
-                    name,
-                    priority: *priority,
-                    apart: *apart,
-                    allowed: *allowed,
-                    wanted: *wanted,
-                    stay: *stay,
-                };
-                self.update_guest(*guest, &update)
-            }
-            Operation::Equip {
-                guest,
-                devices: device_spec,
-            } => self.set_device_spec(*guest, device_spec),
-            Operation::Replace { guest, by, now } => self.replace(*guest, *by, *now),
+                settings,
+            } => self.revise_guest(*guest, name, *settings),
             Operation::Follow { edition } => self.set_edition(*edition),
             Operation::Balance { on } => {
                 self.settings.balances = *on;
@@ -178,23 +153,24 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.end_keeping(*guest, *epoch, *is_outdated),
             Operation::ReplicateStopped { guest, to } => self.replicate_stopped(*guest, *to),
             Operation::LocalizeStopped { guest, board } => self.localize_stopped(*guest, *board),
-            Operation::ProvideVolumes { guest, boards } => self.record_provided(*guest, *boards),
-            Operation::SetAddresses {
+            Operation::ProvideVolumes {
                 guest,
-                addresses,
-                replaces,
-            } => self.set_addresses(*guest, addresses, *replaces),
-            Operation::PreferApart { guest, set } => self.set_prefer_apart(*guest, *set),
+                expected,
+                boards,
+            } => self.record_provided(*guest, *expected, *boards),
+            Operation::LackVolumes { guest, board } => self.record_missing(*guest, *board),
             Operation::SetManager { guest, manager } => self.set_manager(*guest, *manager),
             Operation::CreateService { spec } => self.create_service(spec),
             Operation::UpdateService { service, spec } => self.update_service(*service, spec),
             Operation::DeleteService { service } => self.delete_service(*service),
-            Operation::CreateGroup { spec, template } => self.create_group(spec, *template),
+            Operation::CreateGroup { spec, original } => {
+                self.create_group(spec, Template::Copy(*original))
+            }
             Operation::UpdateGroup {
                 group,
                 spec,
-                template,
-            } => self.update_group(*group, spec, *template),
+                original,
+            } => self.update_group(*group, spec, original.map(Template::Copy)),
             Operation::RollGroup { group, all } => self.roll_group(*group, *all),
             Operation::DeleteGroup { group } => self.delete_group(*group),
             Operation::PlaceReplicas { guest, boards } => self.place_replicas(*guest, *boards),
@@ -224,72 +200,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(NO_NUMBER)
     }
 
-    fn add_guest(&mut self, spec: &GuestSpec, machine: &MachineOptions) -> Result<u16, Denied> {
-        let slot = self.create_machine(spec, machine)?;
-        self.record_operator_event(EventKind::Created, None, Some(GuestId(slot)));
-        Ok(slot)
-    }
-
-    /// Adds a guest, and returns its slot. The initial state is built with this too.
-    ///
-    /// # Errors
-    /// `Invalid` for a size out of range, `Taken` if the name is in use, `Capacity` if no slot is free.
-    pub fn create_guest(&mut self, spec: &GuestSpec) -> Result<u16, Denied> {
-        if spec.name.is_empty()
-            || !(1..=GUEST_MIB_MAX).contains(&spec.memory_mib)
-            || !(1..=GUEST_VCPUS_MAX).contains(&spec.vcpus)
-        {
-            return Err(Denied::Invalid);
-        }
-        if self
-            .guests()
-            .any(|(_, _, guest)| guest.spec.name == spec.name)
-        {
-            return Err(Denied::Taken);
-        }
-        let at = self
-            .guests
-            .iter()
-            .position(|slot| slot.guest.is_none())
-            .ok_or(Denied::Capacity)?;
-        self.guests[at].guest = Some(Guest::new(spec));
-        // G is a small capacity, far below 65,536.
-        let id = GuestId(at as u16);
-        self.use_guest_slot(id);
-        self.record_creation(id);
-        Ok(id.0)
-    }
-
     /// Changes a guest's CPU weight or cap. An explicit cap turns automatic caps off.
     fn scale(&mut self, id: GuestId, weight: Option<u16>, cap: Option<u16>) -> Result<u16, Denied> {
-        let slot = self.guests.get_mut(id.at()).ok_or(Denied::Unknown)?;
-        let guest = slot.guest.as_mut().ok_or(Denied::Unknown)?;
+        let most = u32::from(self.definition(id).vcpus) * 100;
+        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
         let share = Share {
             weight: weight.unwrap_or(guest.share.weight),
             cap: cap.unwrap_or(guest.share.cap),
         };
-        let most = u32::from(guest.spec.vcpus) * 100;
         if !(1..=limits::WEIGHT_MAX).contains(&share.weight) || u32::from(share.cap) > most {
             return Err(Denied::Invalid);
         }
         guest.share = share;
         if cap.is_some() {
-            self.extensions[id.at()].limits = None;
+            guest.limits = None;
         }
         self.record_operator_event(EventKind::Scaled, None, Some(id));
-        Ok(id.0)
-    }
-
-    fn delete_guest(&mut self, id: GuestId) -> Result<u16, Denied> {
-        let guest = self.guest(id).ok_or(Denied::Unknown)?;
-        if guest.phase != Phase::Unowned {
-            return Err(Denied::Running);
-        }
-        if self.is_template(id) {
-            return Err(Denied::Invalid);
-        }
-        self.record_operator_event(EventKind::Deleted, None, Some(id));
-        self.remove_guest(id);
         Ok(id.0)
     }
 
@@ -300,16 +226,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         wanted: Wanted,
         what: EventKind,
     ) -> Result<u16, Denied> {
-        if wanted == Wanted::Running && (self.is_successor(id) || self.is_template(id)) {
+        if wanted == Wanted::Running && self.is_template(id) {
             return Err(Denied::Invalid);
         }
-        let Some(guest) = self
-            .guests
-            .get_mut(id.at())
-            .and_then(|slot| slot.guest.as_mut())
-        else {
-            return Err(Denied::Unknown);
-        };
+        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
         guest.wanted = wanted;
         (guest.failures, guest.stays) = (0, 0);
         if matches!(guest.reason, Reason::PoweredOff | Reason::ShutDown)

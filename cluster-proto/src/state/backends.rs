@@ -1,8 +1,8 @@
 //! Which back ends of a service get new connections, and which only finish the ones that they have.
 
 use super::ClusterState;
-use super::addresses::GuestNic;
 use super::events::EventKind;
+use super::nics::GuestNic;
 use super::records::{Origin, Phase};
 use super::services::{Backends, HealthCheck};
 use crate::ids::{GuestId, GuestSet, ServiceId};

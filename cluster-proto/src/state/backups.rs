@@ -88,9 +88,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's backup record; [`BackupRecord::NONE`] if it has none, or does not exist.
     #[must_use]
     pub fn backup_record(&self, id: GuestId) -> BackupRecord {
-        self.options
-            .get(id.at())
-            .map_or(BackupRecord::NONE, |it| it.backup)
+        self.guest(id).map_or(BackupRecord::NONE, |it| it.backup)
     }
 
     pub(super) fn record_backup(
@@ -98,7 +96,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         id: GuestId,
         record: &BackupRecord,
     ) -> Result<u16, Denied> {
-        self.options_mut(id)?.backup = *record;
+        self.guest_mut(id).ok_or(Denied::Unknown)?.backup = *record;
         Ok(id.0)
     }
 

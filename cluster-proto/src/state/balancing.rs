@@ -2,8 +2,8 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Guest, Phase, Reason, Target};
-use super::settings::{CapLimits, Overload};
+use super::guest::{CapLimits, Guest, Overload};
+use super::records::{Denied, Phase, Reason, Target};
 use crate::ids::{Epoch, GuestId};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
@@ -20,7 +20,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let was_free = self.guest(id).is_some_and(is_free);
         self.begin_migration(id, epoch, to, reason);
         if was_free && !self.guest(id).is_some_and(is_free) {
-            self.extensions[id.at()].strain = Some(strain.clone());
+            self.update(id, |it| it.strain = Some(strain.clone()));
         }
     }
 
@@ -50,19 +50,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         id: GuestId,
         limits: Option<CapLimits>,
     ) -> Result<u16, Denied> {
-        let guest = self
-            .guests
-            .get_mut(id.at())
-            .and_then(|it| it.guest.as_mut());
-        let guest = guest.ok_or(Denied::Unknown)?;
+        let all = u32::from(self.definition(id).vcpus) * 100;
+        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
         if let Some(CapLimits { least, most }) = limits {
-            let all = u32::from(guest.spec.vcpus) * 100;
             if least == 0 || least > most || u32::from(most) > all {
                 return Err(Denied::Invalid);
             }
             guest.share.cap = guest.share.cap.clamp(least, most);
         }
-        self.extensions[id.at()].limits = limits;
+        guest.limits = limits;
         self.record_operator_event(EventKind::Scaled, None, Some(id));
         Ok(id.0)
     }

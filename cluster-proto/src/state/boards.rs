@@ -3,7 +3,7 @@
 use super::ClusterState;
 use super::events::EventKind;
 use super::images::Image;
-use super::records::{Board, Denied, Digest, NO_NUMBER, Name, Volume, VolumeKind};
+use super::records::{Board, Denied, Digest, NO_NUMBER, Name};
 use crate::ids::BoardId;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
@@ -45,19 +45,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.bound_to(board).next().is_some() {
             return Err(Denied::Running);
         }
-        let mut volumes = self.volumes.all();
-        let keeps = |it: &Volume| it.kind == VolumeKind::Local && it.board == board;
-        let replicated = |guest| self.replicas(guest).is_some_and(|it| it.boards.has(board));
-        if volumes.any(|it| keeps(it) || replicated(it.guest)) {
+        if self.all_volumes().any(|it| self.boards_of(it).has(board)) {
             return Err(Denied::LocalVolume);
         }
-        if self.boards().count() == 1 || self.guests().any(|it| it.2.spec.allowed.0 == board.bit())
+        if self.boards().count() == 1
+            || self
+                .guests()
+                .any(|it| it.2.settings.allowed.0 == board.bit())
         {
             return Err(Denied::NoBoard);
         }
         let needed = |digest: &Digest| {
-            let mut guests = self.guests();
-            guests.any(|(guest, ..)| self.images_of(guest).any(|it| it == digest))
+            let mut definitions = self.all_definitions();
+            definitions.any(|it| it.1.images().any(|it| it == digest))
         };
         // Another board fetches what a drained one alone has.
         let is_only = |image: &Image| image.holders().0 == board.bit() && needed(&image.digest);
@@ -69,12 +69,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::Busy);
         }
         self.record_operator_event(EventKind::Dismissed, Some(board), None);
-        for guest in self
-            .guests
-            .iter_mut()
-            .filter_map(|place| place.guest.as_mut())
-        {
-            guest.spec.allowed.set(board, false);
+        for guest in self.guests_mut() {
+            guest.settings.allowed.set(board, false);
         }
         self.images.remove_holder(board);
         self.boards[board.at()] = None;

@@ -109,7 +109,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The state of a guest's check, if it has one.
     #[must_use]
     pub fn check_status(&self, id: GuestId) -> Option<CheckStatus> {
-        self.guest_check(id).map(|_| self.checks[id.at()])
+        let guest = self.guest(id)?;
+        guest.policy.check.as_ref().map(|_| guest.check)
     }
 
     /// True unless a guest runs, and is neither migrating nor shutting down. Failed probes do not count then.
@@ -188,7 +189,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     pub(super) fn apply_check_report(&mut self, id: GuestId, report: CheckReport) {
-        let status = &mut self.checks[id.at()];
+        let Some(guest) = self.guest_mut(id) else {
+            return;
+        };
+        let status = &mut guest.check;
         let before = *status;
         match report {
             CheckReport::Passed {} => {
@@ -208,9 +212,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 status.verdict = CheckVerdict::Restarting {};
                 status.restarts = status.restarts.saturating_add(1);
                 // As after an operator's restart. Any failure from now on is one of the new boot.
-                if let Some(guest) = self.guest_mut(id) {
-                    guest.failures = 0;
-                }
+                guest.failures = 0;
                 // A guest that answers at all has a kernel that can shut down, and may be doing so already.
                 let timeout_s = match before.verdict {
                     CheckVerdict::Failing {
@@ -230,13 +232,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             if self.guest_check(id).is_none() || self.is_live(id) {
                 continue;
             }
-            let should_run = self.should_run(id);
-            let status = &mut self.checks[id.at()];
-            if !should_run {
-                (status.verdict, status.restarts) = (CheckVerdict::Pending {}, 0);
-            } else if !matches!(status.verdict, CheckVerdict::Restarting {}) {
-                status.verdict = CheckVerdict::Pending {};
-            }
+            self.update(id, |guest| {
+                let status = &mut guest.check;
+                if guest.wanted != Wanted::Running {
+                    (status.verdict, status.restarts) = (CheckVerdict::Pending {}, 0);
+                } else if !matches!(status.verdict, CheckVerdict::Restarting {}) {
+                    status.verdict = CheckVerdict::Pending {};
+                }
+            });
         }
     }
 }

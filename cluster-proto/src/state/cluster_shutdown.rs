@@ -99,7 +99,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::ShuttingDown);
         }
         self.cluster_shutdown = None;
-        let shutdowns = self.options.iter_mut().flat_map(|it| &mut it.shutdown);
+        let shutdowns = self.guests_mut().flat_map(|it| &mut it.shutdown);
         for shutdown in shutdowns.filter(|it| it.id >= cluster.id) {
             shutdown.relent();
         }
@@ -111,7 +111,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// shutdown would start the guest's time again, so repeated commands could hold the cluster up for ever.
     pub(super) fn amend_cluster_shutdown(&mut self, id: GuestId, then: PowerOffAction) -> bool {
         let is_shutting_down = self.is_shutting_down();
-        let shutdown = self.options[id.at()].shutdown.as_mut();
+        let shutdown = self.shutdown_mut(id);
         let forced = shutdown.filter(|it| is_shutting_down && it.is_forced());
         forced.map(|it| it.then = then).is_some()
     }
@@ -168,7 +168,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return;
         }
         let owner = guest.owner;
-        self.options[id.at()].shutdown = Some(Shutdown {
+        let shutdown = Shutdown {
             id: self.index,
             // A guest that an operator is shutting down must not come back.
             then: self
@@ -177,7 +177,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             mode: ShutdownMode::Force,
             timeout_s,
             reason: Reason::Operator,
-        });
+        };
+        self.update(id, |it| it.shutdown = Some(shutdown));
         self.record_event(EventKind::ShuttingDown, Reason::Operator, owner, Some(id));
     }
 }

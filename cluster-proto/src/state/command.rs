@@ -1,12 +1,12 @@
 //! The commands in the Raft log, and the reports of guests' owners that some of them carry.
 
 use super::disks::BoardDisks;
+use super::guest::Overload;
 use super::membership::Membership;
 use super::operation::Operation;
 use super::reconcile::ServiceChange;
 use super::records::{Capacity, Reason, RequestId};
 use super::replicas::SetChange;
-use super::settings::Overload;
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, MigrationId, Tenure, Term};
 use crate::wire::codec::{record, tagged};
 

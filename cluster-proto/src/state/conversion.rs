@@ -2,9 +2,12 @@
 //! (`docs/concepts/replication.md`).
 
 use super::ClusterState;
+use super::definition::Definition;
 use super::events::EventKind;
-use super::records::{Denied, Phase, Volume, VolumeKind, Wanted};
+use super::guest::Guest;
+use super::records::{Denied, Phase};
 use super::replicas::Replicas;
+use super::volumes::{Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::placement::pinned_by_volume;
 
@@ -12,11 +15,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Where the local volumes are that a description of this guest has on `board`: they may have moved with it since.
     #[must_use]
     pub fn current_home(&self, id: GuestId, board: BoardId) -> BoardId {
-        let described = self
-            .extensions
-            .get(id.at())
-            .and_then(|it| it.described_home);
-        let moved = pinned_by_volume(self, id).filter(|_| described == Some(board));
+        let definition = self.definition(id);
+        let moved = definition
+            .local_board()
+            .filter(|_| definition.described_home == Some(board));
         moved.unwrap_or(board)
     }
 
@@ -28,11 +30,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.guest(id).ok_or(Denied::Unknown)?;
         self.board(board).ok_or(Denied::NoBoard)?;
         let home = pinned_by_volume(self, id).ok_or(Denied::Invalid)?;
-        if let Some(by) = self.successor(id) {
-            // It was made for the former description, and has to stay with the volumes too.
-            self.inherit_home(id, by);
+        let described = Some(board).filter(|it| *it != home);
+        let shares_home = |it: &Definition| it.local_board() == Some(home);
+        if let Some(pending) = self.pending_mut(id).filter(|it| shares_home(it)) {
+            pending.described_home = described;
         }
-        self.extensions[id.at()].described_home = Some(board).filter(|it| *it != home);
+        let present = self.definition_mut(id).ok_or(Denied::Unknown)?;
+        present.described_home = described;
         Ok(id.0)
     }
 
@@ -41,39 +45,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub fn boards_of(&self, volume: &Volume) -> BoardSet {
         match volume.kind {
             VolumeKind::Ephemeral => BoardSet(0),
-            VolumeKind::Replicated => self
-                .replicas(volume.guest)
-                .map_or(BoardSet(0), |it| it.boards),
-            // A successor is never wanted running, which spares most guests the search below.
-            VolumeKind::Local
-                if self
-                    .guest(volume.guest)
-                    .is_some_and(|it| it.wanted == Wanted::Running) =>
-            {
-                BoardSet::of(volume.board)
-            }
-            VolumeKind::Local => {
-                let mut guests = self.guests().map(|it| it.0);
-                let former = guests.find(|id| self.successor(*id) == Some(volume.guest));
-                let former = former.filter(|id| self.share_a_volume(*id, volume.guest));
-                BoardSet(
-                    former
-                        .map_or(volume.board, |id| self.current_home(id, volume.board))
-                        .bit(),
-                )
+            VolumeKind::Local => BoardSet::of(volume.board),
+            VolumeKind::Replicated => {
+                let plan = self.plan_of_volume(volume.guest, volume);
+                plan.map_or(BoardSet(0), |it| it.boards)
             }
         }
-    }
-
-    /// Whether two guests have a local volume of the same name.
-    fn share_a_volume(&self, one: GuestId, other: GuestId) -> bool {
-        let names = |guest| {
-            let local = self
-                .volumes_of(guest)
-                .filter(|it| it.kind == VolumeKind::Local);
-            local.map(|it| &it.name)
-        };
-        names(one).any(|name| names(other).any(|it| it == name))
     }
 
     /// Whether a read-only volume may move with its guest: it is an ISO or a container's image, and no other guest
@@ -88,7 +65,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
         let is_container = self.is_container(volume.guest);
         (is_container || self.machine_options(volume.guest).has_firmware())
-            && !self.volumes.all().any(is_shared)
+            && !self.all_volumes().any(is_shared)
     }
 
     /// Has the local volumes of a guest that runs kept on another board, too. What its own board has counts, whatever
@@ -109,15 +86,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     fn replicate_from(&mut self, id: GuestId, owner: BoardId, to: BoardId) -> Result<u16, Denied> {
-        let is_local = |it: &&Volume| it.guest == id && it.kind == VolumeKind::Local;
-        let disks = self
-            .device_spec(id)
-            .map_or(&[][..], |device_spec| &device_spec.disks);
-        let mut volumes = self.volumes_of(id);
-        let is_only_read = disks.iter().any(|disk| {
-            let volume = volumes.next();
-            disk.read_only && volume.is_none_or(|it| is_local(&it) && !self.is_own_image(it))
-        });
+        let local = || self.definition(id).volumes_of_kind(VolumeKind::Local);
+        let is_read_twice = |own: &Volume| local().filter(|it| it.name == own.name).count() > 1;
+        let is_only_read =
+            local().any(|it| it.read_only && (!self.is_own_image(it) || is_read_twice(it)));
         if pinned_by_volume(self, id) != Some(owner) || self.replicas(id).is_some() || is_only_read
         {
             return Err(Denied::Invalid);
@@ -128,15 +100,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !self.has_replica_slot(owner) || !self.has_replica_slot(to) {
             return Err(Denied::Capacity);
         }
-        let extensions = &mut self.extensions[id.at()];
-        extensions.replicas = Replicas {
+        *self.replicas_mut(id)? = Replicas {
             boards: [owner, to].into_iter().collect(),
             first: owner,
             forced: true,
             ..Replicas::NONE
         };
-        let home = extensions.described_home.take().unwrap_or(owner);
-        self.convert(id, (VolumeKind::Local, VolumeKind::Replicated), home);
+        let home = self.definition(id).described_home.unwrap_or(owner);
+        self.convert(id, (VolumeKind::Local, VolumeKind::Replicated), home, None);
         self.record_operator_event(EventKind::Relocated, Some(to), Some(id));
         Ok(id.0)
     }
@@ -157,19 +128,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.localize_on(id, board)
     }
 
-    /// Checks that a guest has no owner and no successor, and has volumes of its own.
+    /// Checks that a guest has no owner and no pending change, and is not a template.
     fn require_settled_stop(&self, id: GuestId) -> Result<(), Denied> {
         if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
-        (self.has_own_volumes(id) && self.successor(id).is_none())
+        (!self.is_template(id) && self.pending(id).is_none())
             .then_some(())
             .ok_or(Denied::Invalid)
     }
 
     fn localize_on(&mut self, id: GuestId, owner: BoardId) -> Result<u16, Denied> {
         let described = self.replicated(id).next().ok_or(Denied::Invalid)?.board;
-        if !self.protection_allows(id, VolumeKind::Local) {
+        if !self.protection_state(id).wanted.allows(VolumeKind::Local) {
             return Err(Denied::LocalVolume);
         }
         let counts = |it: &Replicas| it.forced && it.first == owner;
@@ -180,30 +151,33 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .replicas(id)
             .map_or(BoardSet(0), |it| it.boards | it.former);
         self.note_vacated(id, former, BoardSet::of(owner));
-        let extensions = &mut self.extensions[id.at()];
-        extensions.replicas = Replicas::NONE;
-        extensions.described_home = Some(described).filter(|it| *it != owner);
-        self.convert(id, (VolumeKind::Replicated, VolumeKind::Local), owner);
+        *self.replicas_mut(id)? = Replicas::NONE;
+        let described = Some(described).filter(|it| *it != owner);
+        self.convert(
+            id,
+            (VolumeKind::Replicated, VolumeKind::Local),
+            owner,
+            described,
+        );
         self.record_operator_event(EventKind::Localized, Some(owner), Some(id));
         Ok(id.0)
     }
 
-    /// Whether `by`, in the place of `id`, could be left with a copy that lacks something: it has a local volume that
-    /// is a replicated one of `id`. While that runs, any copy can fall behind.
-    pub(super) fn may_lose_data(&self, id: GuestId, by: GuestId) -> bool {
+    /// Whether `next` could leave a guest with a copy that lacks something: it has a local volume that is a replicated
+    /// one now. While the guest runs, any copy can fall behind.
+    pub(super) fn may_lose_data(&self, id: GuestId, next: &Definition) -> bool {
         let has_ended = self.guest(id).is_some_and(|it| it.phase == Phase::Unowned);
-        self.volumes_of(by).any(|local| {
-            local.kind == VolumeKind::Local
-                && self.replicated(id).any(|it| it.name == local.name)
+        next.volumes_of_kind(VolumeKind::Local).any(|local| {
+            self.replicated(id).any(|it| it.name == local.name)
                 && !(has_ended && self.has_data_on(id, local.board))
         })
     }
 
-    /// The board of a guest that runs and does not move. One with a successor stays as it is: that was made for its
-    /// volumes as they are.
+    /// The board of a guest that runs and does not move. One with a pending change stays as it is: that was made for
+    /// its volumes as they are.
     fn settled_owner(&self, id: GuestId) -> Result<BoardId, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
-        if self.successor(id).is_some() {
+        if guest.pending.is_some() {
             return Err(Denied::Invalid);
         }
         match (guest.phase, &guest.moving) {
@@ -213,23 +187,47 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    fn convert(&mut self, id: GuestId, (from, to): (VolumeKind, VolumeKind), board: BoardId) {
-        let volumes = self.volumes.iter_mut().flatten();
-        for volume in volumes.filter(|it| it.guest == id && it.kind == from) {
-            (volume.kind, volume.board) = (to, board);
+    fn convert(
+        &mut self,
+        id: GuestId,
+        (from, to): (VolumeKind, VolumeKind),
+        board: BoardId,
+        described_home: Option<BoardId>,
+    ) {
+        if let Some(definition) = self.definition_mut(id) {
+            definition.convert((from, to), board, described_home);
         }
+        self.update(id, Guest::advance_revision);
         self.interrupt_keeping(id);
     }
 
-    /// The local volumes of `by`, which takes the place of `id`, are where those of `id` have moved to, if it has one
-    /// of them and is described with the same board. That board, then.
-    pub(super) fn inherit_home(&mut self, id: GuestId, by: GuestId) -> Option<BoardId> {
-        let described = pinned_by_volume(self, by)?;
-        let home = self.current_home(id, described);
-        if home == described || !self.share_a_volume(id, by) {
-            return None;
+    /// Puts the local volumes of a guest's `next` definition where its present ones have moved to, if it keeps one of
+    /// them and names the same board.
+    pub fn follow_local_volumes(&self, id: GuestId, next: &mut Definition) {
+        if let Some(described) = next.local_board()
+            && let home = self.current_home(id, described)
+            && home != described
+            && next.shares_volume(self.definition(id), VolumeKind::Local)
+        {
+            next.convert(
+                (VolumeKind::Local, VolumeKind::Local),
+                home,
+                Some(described),
+            );
         }
-        self.convert(by, (VolumeKind::Local, VolumeKind::Local), home);
-        Some(described)
+    }
+}
+
+impl Definition {
+    fn convert(
+        &mut self,
+        (from, to): (VolumeKind, VolumeKind),
+        board: BoardId,
+        described_home: Option<BoardId>,
+    ) {
+        for volume in self.volumes.iter_mut().filter(|it| it.kind == from) {
+            (volume.kind, volume.board) = (to, board);
+        }
+        self.described_home = described_home;
     }
 }

@@ -36,10 +36,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// For how many guests `board` has replicas, or is to have them.
     #[must_use]
     pub fn replica_count(&self, board: BoardId) -> usize {
-        let extensions = self.extensions[..self.guest_slots()].iter();
-        extensions
-            .filter(|it| it.replicas.boards.has(board))
-            .count()
+        let guests = self.guests();
+        guests.filter(|it| it.2.replica_boards().has(board)).count()
     }
 
     /// No guest has ever had a slot from this one on. Scans stop here, so that small clusters do not pay for `G`.

@@ -303,7 +303,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             board,
             guest,
             name: match (known, board.and_then(|board| self.board(board))) {
-                (Some(known), _) => known.spec.name.clone(),
+                (Some(known), _) => known.name.clone(),
                 (None, Some(board)) if what == EventKind::Dismissed => board.name.clone(),
                 _ => Name::new(),
             },

@@ -1,7 +1,6 @@
 //! The one guest that may talk to the boards as a tool does (docs/internals/server-guest.md).
 //!
-//! The grant names a slot. A guest keeps its slot through a rename and when its successor replaces it, and the grant
-//! ends whenever the slot is vacated.
+//! The grant names a slot. A guest keeps its slot for life, and the grant ends when the guest is removed.
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -12,11 +11,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Gives the grant to a guest, or to none.
     ///
     /// # Errors
-    /// `Unknown` if there is no such guest, `Invalid` for a successor or a group's guest.
+    /// `Unknown` if there is no such guest, `Invalid` for a group's guest.
     pub(super) fn grant_access(&mut self, guest: Option<GuestId>) -> Result<u16, Denied> {
         if let Some(id) = guest {
             self.guest(id).ok_or(Denied::Unknown)?;
-            if self.is_successor(id) || self.belongs_to_group(id) {
+            if self.belongs_to_group(id) {
                 return Err(Denied::Invalid);
             }
         }

@@ -5,7 +5,8 @@ use core::cmp::Reverse;
 use heapless::Vec;
 
 use super::ClusterState;
-use super::records::{Board, Denied, Digest, NO_IMAGE, NO_NUMBER, VolumeKind};
+use super::definition::Definition;
+use super::records::{Board, Denied, Digest, NO_NUMBER};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{
     ARCHIVED_IMAGE_BYTES, BOARDS, BOARDS_MAX, IMAGE_COPIES, IMAGES, IMAGES_PER_GUEST,
@@ -138,35 +139,28 @@ impl<const G: usize> Images<G> {
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The images that a guest starts from.
     pub fn images_of(&self, guest: GuestId) -> impl Iterator<Item = &Digest> {
-        let spec = self.guest(guest).map(|found| &found.spec);
-        let own = spec
-            .into_iter()
-            .flat_map(|spec| [&spec.kernel, &spec.initrd]);
-        let disks = self
-            .volumes_of(guest)
-            .filter(|disk| disk.kind == VolumeKind::Ephemeral);
-        own.chain(disks.map(|disk| &disk.image))
-            .filter(|digest| **digest != NO_IMAGE)
+        self.definition(guest).images()
     }
 
-    /// The images of a guest that boards keep even in a pool that is nearly full: the small ones, if it has firmware.
-    pub fn archived_images(&self, guest: GuestId) -> impl Iterator<Item = &Digest> {
-        let has_firmware = self.machine_options(guest).has_firmware();
-        let images = self.images_of(guest).take_while(move |_| has_firmware);
-        images.filter(|digest| {
+    /// The images of a definition that boards keep even in a pool that is nearly full: the small ones, if it has
+    /// firmware.
+    pub fn archived_images<'a>(
+        &'a self,
+        definition: &'a Definition,
+    ) -> impl Iterator<Item = &'a Digest> {
+        let images = definition.images();
+        images.filter(move |digest| {
             let record = self.images.iter().find(|it| it.digest == **digest);
-            record.is_some_and(|it| it.size <= u64::from(ARCHIVED_IMAGE_BYTES))
+            definition.machine.has_firmware()
+                && record.is_some_and(|it| it.size <= u64::from(ARCHIVED_IMAGE_BYTES))
         })
     }
 
-    /// Whether an image is needed: a guest or a volume names it, or it holds the configuration.
+    /// Whether an image is needed: a present or pending definition names it, or it holds the configuration.
     #[must_use]
     pub fn names_image(&self, digest: &Digest) -> bool {
         let named = |image: &Digest| image == digest;
-        let mut guests = self.guests().map(|(_, _, guest)| &guest.spec);
-        let mut volumes = self.volumes.all();
-        guests.any(|spec| named(&spec.kernel) || named(&spec.initrd))
-            || volumes.any(|volume| named(&volume.image))
+        self.all_definitions().any(|it| it.1.images().any(named))
             || self.configuration().is_some_and(named)
     }
 

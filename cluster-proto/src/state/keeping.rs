@@ -5,7 +5,7 @@
 //! the keeper. A keeper has an ownership epoch of its own, which shuts it out afterwards like any former owner.
 
 use super::ClusterState;
-use super::records::{Denied, Guest, Phase, SUCCESSOR_SUFFIX};
+use super::records::{Denied, Phase};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId};
 use crate::wire::codec::record;
 
@@ -35,9 +35,7 @@ impl Keeping {
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn keeping(&self, id: GuestId) -> Keeping {
-        self.additions
-            .get(id.at())
-            .map_or(Keeping::NONE, |it| it.keeping)
+        self.guest(id).map_or(Keeping::NONE, |it| it.keeping)
     }
 
     /// The board that verifies and resyncs a guest's replicas while the guest has no owner.
@@ -69,19 +67,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Whether the boards look after this guest's replicas although it has no owner.
     #[must_use]
     pub fn is_kept_by_boards(&self, id: GuestId) -> bool {
-        self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
-            && self.replicas(id).is_some()
-            && self.has_own_volumes(id)
-    }
-
-    /// False for a group's template, and for a successor. Its volumes are another guest's, also before a tool has said
-    /// whose.
-    #[must_use]
-    pub fn has_own_volumes(&self, id: GuestId) -> bool {
-        let is_named_successor = |it: &Guest| it.spec.name.ends_with(SUCCESSOR_SUFFIX);
-        !self.guest(id).is_some_and(is_named_successor)
-            && !self.is_successor(id)
-            && !self.is_template(id)
+        self.guest(id).is_some_and(|it| it.phase == Phase::Unowned) && self.replicas(id).is_some()
     }
 
     /// Whether `board` may become a guest's keeper. It takes a copy from which the guest could start.
@@ -146,7 +132,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::NoData);
         }
         self.guests[id.at()].epoch = Epoch(epoch.0 + 1);
-        let keeping = &mut self.additions[id.at()].keeping;
+        let keeping = &mut self.guest_mut(id).ok_or(Denied::Unknown)?.keeping;
         (keeping.keeper, keeping.epochs) = (Some(board), known.epochs.saturating_add(1));
         Ok(id.0)
     }
@@ -163,7 +149,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Result<u16, Denied> {
         let keeper = self.keeper(id).filter(|_| self.epoch(id) == epoch);
         let keeper = keeper.ok_or(Denied::Outdated)?;
-        let keeping = &mut self.additions[id.at()].keeping;
+        let keeping = &mut self.guest_mut(id).ok_or(Denied::Unknown)?.keeping;
         keeping.keeper = None;
         keeping.refused.set(keeper, is_outdated);
         Ok(id.0)
@@ -171,30 +157,29 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Ends a guest's keeper and voids the requests for one, because its volumes or their current copy have changed.
     pub(super) fn interrupt_keeping(&mut self, id: GuestId) {
-        let keeping = &mut self.additions[id.at()].keeping;
-        (keeping.keeper, keeping.refused) = (None, BoardSet(0));
-        keeping.revision = keeping.revision.wrapping_add(1);
+        if let Some(keeping) = self.guest_mut(id).map(|it| &mut it.keeping) {
+            (keeping.keeper, keeping.refused) = (None, BoardSet(0));
+            keeping.revision = keeping.revision.wrapping_add(1);
+        }
     }
 
     /// Lets all copies be tried again wherever `board` has one, since it may have come back with another disk.
     pub(super) fn forget_refusals(&mut self, board: BoardId) {
-        for (additions, extensions) in self.additions.iter_mut().zip(&self.extensions) {
-            if extensions.replicas.boards.has(board) {
-                additions.keeping.refused = BoardSet(0);
-            }
+        for guest in self.guests_mut().filter(|it| it.replicas.boards.has(board)) {
+            guest.keeping.refused = BoardSet(0);
         }
     }
 
-    /// Ends the keepers whose guest has got an owner or is gone, or whose board has lost its tenure or its copy.
+    /// Ends the keepers whose guest has got an owner, or whose board has lost its tenure or its copy.
     pub(super) fn reconcile_keepers(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
             if self.keeping(id) == Keeping::NONE {
                 continue;
             }
-            if self.guest(id).is_none_or(|it| it.phase != Phase::Unowned) {
-                self.additions[id.at()].keeping = Keeping::NONE;
+            if self.guest(id).is_some_and(|it| it.phase != Phase::Unowned) {
+                self.update(id, |it| it.keeping = Keeping::NONE);
             } else if self.keeper(id).is_some_and(|it| !self.may_keep(id, it)) {
-                self.additions[id.at()].keeping.keeper = None;
+                self.update(id, |it| it.keeping.keeper = None);
             }
         }
     }

@@ -4,16 +4,12 @@
 use super::ClusterState;
 use super::events::EventKind;
 use super::fault::Mutation;
-use super::records::{Denied, Guest, Migration, Origin, Phase, Reason, Target, Wanted};
+use super::records::{Denied, Migration, Origin, Phase, Reason, Target, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, MigrationId};
 use crate::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
 use crate::placement::{Verdict, choose_live, pinned_by_volume, verdict_live};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    pub(super) fn guest_mut(&mut self, id: GuestId) -> Option<&mut Guest> {
-        self.guests.get_mut(id.at())?.guest.as_mut()
-    }
-
     /// Has a running guest moved, if it still runs in that epoch, is not being moved, and the destination in that
     /// tenure can take it.
     pub(super) fn begin_migration(
@@ -48,8 +44,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         reason: Reason,
         downtime: Option<u16>,
     ) {
+        let index = self.index;
         let order = Migration {
-            id: MigrationId(self.index.0),
+            id: MigrationId(index.0),
             to,
             tenure: self.tenure(to),
             reason,
@@ -57,7 +54,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         if let Some(guest) = self.guest_mut(id) {
             guest.moving = Some(order);
-            self.remember_migration(id);
+            if guest.moves.is_full() {
+                guest.moves.remove(0);
+            }
+            guest.moves.extend([index]);
             self.record_event(EventKind::Moving, reason, to, Some(id));
         }
     }
@@ -106,7 +106,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         place.epoch = Epoch(epoch.0 + 1);
         // A standby may have been named since the move ended. Its board keeps a copy for one epoch only.
-        self.extensions[id.at()].protection.reset(None);
+        self.update(id, |it| it.protection.reset(None));
         match order {
             Some(order) => self.transfer_ownership(id, &order),
             None => self.keep_with_source(id, reason),

@@ -21,22 +21,25 @@ pub mod class;
 mod cluster_shutdown;
 pub mod command;
 mod conversion;
+mod creation;
+mod definition;
 pub(crate) mod disks;
+mod drafts;
 pub mod events;
 mod failover_delay;
 pub mod fault;
 mod fence;
 mod grant;
-mod groups;
+pub(crate) mod groups;
+mod guest;
 pub(crate) mod images;
 mod keeping;
-mod lives;
 mod machine_options;
+mod manager;
 pub(crate) mod membership;
 mod migration;
-pub(crate) mod nic_rules;
+pub(crate) mod nics;
 pub(crate) mod operation;
-mod options;
 pub mod page;
 mod policy;
 mod protection;
@@ -58,31 +61,29 @@ pub(crate) mod start_order;
 pub mod timestamps;
 pub mod types;
 mod updates;
-mod volume_options;
-mod volume_table;
 mod volumes;
 
 use heapless::Vec;
 pub use images::Images;
-pub use volume_table::{GuestVolumes, VolumeTable};
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
-use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES};
+use crate::limits::{
+    ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES, STAGED_PARTS,
+};
 use crate::wire::codec::record;
 use announcers::Announcement;
-use checks::CheckStatus;
 use cluster_shutdown::ClusterShutdown;
+use definition::Definition;
 use disks::BoardDisks;
+use drafts::DraftPart;
 use events::Event;
 use fault::Fault;
 use groups::Group;
-use lives::GuestAdditions;
+use guest::Guest;
 use membership::Membership;
-use options::GuestOptions;
-use policy::GuestPolicy;
-use records::{Board, CompletedRequest, Digest, Guest, Phase, RequestId};
+use records::{Board, CompletedRequest, Digest, Phase, RequestId};
 use services::Service;
-use settings::{ClusterSettings, GuestExtensions};
+use settings::ClusterSettings;
 use site_placements::SitePlacements;
 use timestamps::LogTimestamp;
 
@@ -96,8 +97,8 @@ record! {
     }
 }
 
-/// The cluster state: `B` boards, `G` guests and [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) times as many
-/// images, `D` volumes.
+/// The cluster state: `B` boards, `G` guests and pending changes with `D` volumes among them, and
+/// [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) images for each guest.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// The index of the last applied entry.
@@ -114,8 +115,12 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub boards: [Option<Board>; B],
     /// The guests, by slot.
     pub guests: [GuestEntry; G],
-    /// The volumes, by slot.
-    pub volumes: VolumeTable<G, D>,
+    /// The present and pending definitions of the guests.
+    pub definitions: [Option<Definition>; G],
+    /// The parts of drafts that are not committed yet, oldest first.
+    pub staged: Vec<DraftPart, STAGED_PARTS>,
+    /// The log index of the last entry that has added a local or replicated volume.
+    pub volumes_added_at: Index,
     /// The images.
     pub images: Images<G>,
     /// The most recent events.
@@ -126,16 +131,6 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub timestamps: Ring<LogTimestamp, EVENTS>,
     /// The cluster's settings.
     pub settings: ClusterSettings,
-    /// The guests' extensions (devices, replicas, protection), by slot.
-    pub extensions: [GuestExtensions; G],
-    /// Guests' addresses, managers, machine options, shutdowns and backup records, by slot.
-    pub options: [GuestOptions; G],
-    /// Guests' failover delays and checks, by slot.
-    pub policies: [GuestPolicy; G],
-    /// The state of guests' checks, by slot.
-    pub checks: [CheckStatus; G],
-    /// Guests' creation IDs and keepers, by slot.
-    pub additions: [GuestAdditions; G],
     /// The [rejoin grace](Self::rejoin_grace), in milliseconds.
     pub rejoin_grace_ms: u32,
     /// When damage was found in a repository of backups, in seconds since 1970; zero if none is known.
@@ -246,17 +241,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 disarmed: false,
                 boards: [Self::NO_BOARD; B],
                 guests: [Self::NO_GUEST; G],
-                volumes: VolumeTable::new(),
+                definitions: [const { None }; G],
+                staged: Vec::new(),
+                volumes_added_at: Index(0),
                 images: Images::new(),
                 events: Ring::new(),
                 answers: Ring::new(),
                 timestamps: Ring::new(),
                 settings: ClusterSettings::FIRST,
-                extensions: [const { GuestExtensions::NONE }; G],
-                options: [const { GuestOptions::NONE }; G],
-                policies: [const { GuestPolicy::NONE }; G],
-                checks: [CheckStatus::NONE; G],
-                additions: [GuestAdditions::NONE; G],
                 rejoin_grace_ms: REJOIN_GRACE_MS,
                 backup_damage_at: 0,
                 verification: backups::Verification::NONE,
@@ -285,18 +277,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.disarmed = false;
         self.boards.fill(None);
         self.guests.fill(Self::NO_GUEST);
-        self.volumes.fill(None);
-        self.volumes.reindex();
+        self.definitions.fill(None);
+        self.staged.clear();
+        self.volumes_added_at = Index(0);
         self.images.clear();
         self.events.clear();
         self.answers.clear();
         self.timestamps.clear();
         self.settings = ClusterSettings::FIRST;
-        self.extensions.fill(GuestExtensions::NONE);
-        self.options.fill(GuestOptions::NONE);
-        self.policies.fill(GuestPolicy::NONE);
-        self.checks.fill(CheckStatus::NONE);
-        self.additions.fill(GuestAdditions::NONE);
         self.rejoin_grace_ms = REJOIN_GRACE_MS;
         self.backup_damage_at = 0;
         self.verification = backups::Verification::NONE;
@@ -365,12 +353,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .filter_map(|(at, slot)| Some((GuestId(at as u16), slot.epoch, slot.guest.as_ref()?)))
     }
 
-    /// A guest's volumes, in the order of its disks.
-    #[must_use]
-    pub fn volumes_of(&self, guest: GuestId) -> GuestVolumes<'_> {
-        self.volumes.of(guest)
-    }
-
     /// The guests that `board` owns.
     pub fn owned_by(&self, board: BoardId) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
         self.guests()
@@ -413,17 +395,14 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             disarmed,
             boards,
             guests,
-            volumes,
+            definitions,
+            staged,
+            volumes_added_at,
             images,
             events,
             answers,
             timestamps,
             settings,
-            extensions,
-            options,
-            policies,
-            checks,
-            additions,
             rejoin_grace_ms,
             backup_damage_at,
             verification,
@@ -448,19 +427,15 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.cluster_shutdown = *cluster_shutdown;
         self.boards.clone_from_slice(boards);
         self.guests.clone_from_slice(guests);
-        self.extensions.clone_from_slice(extensions);
-        self.options.clone_from_slice(options);
-        self.policies.clone_from_slice(policies);
-        self.checks.copy_from_slice(checks);
-        self.additions.copy_from_slice(additions);
+        self.definitions.clone_from_slice(definitions);
+        self.staged.clone_from(staged);
+        self.volumes_added_at = *volumes_added_at;
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.backup_damage_at = *backup_damage_at;
         self.verification = *verification;
         self.granted_guest = *granted_guest;
         self.services.clone_from_slice(services);
         self.groups.clone_from_slice(groups);
-        self.volumes.clone_from_slice(volumes.as_slice());
-        self.volumes.reindex();
         self.images.clone_from(images);
         self.events.clone_from(events);
         self.answers.clone_from(answers);

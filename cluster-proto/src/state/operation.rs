@@ -1,33 +1,31 @@
 //! The commands that operators can submit to the log.
 
-use super::addresses::NicAddresses;
 use super::backups::{BackupRecord, Verification};
 use super::class::Class;
-use super::groups::{GroupSpec, Template};
-use super::machine_options::{MachineOptions, PowerOffAction};
-use super::options::Manager;
+use super::drafts::DraftPart;
+use super::groups::GroupSpec;
+use super::guest::{CapLimits, GuestSettings, Revision};
+use super::machine_options::PowerOffAction;
+use super::manager::Manager;
 use super::policy::GuestPolicy;
 use super::protection::Protection;
-use super::records::{Digest, GuestSpec, Name, Volume, Wanted};
+use super::records::{Digest, Name, Wanted};
 use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
-use super::settings::{CapLimits, DeviceSpec};
 use super::site_placements::SitePlacement;
-use super::volume_options::VolumeOptionList;
-use crate::ids::{
-    BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId,
-};
+use super::volumes::VolumeOptionList;
+use crate::ids::{BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId};
 use crate::wire::codec::tagged;
 
 tagged! {
     /// An operator's command.
     Operation {
-        /// A new guest.
-        0 => CreateGuest {
-            /// Its description.
-            spec: GuestSpec,
+        /// Applies a [`Draft`](super::drafts::Draft): creates a guest, or gives a guest or a group a new definition.
+        0 => Commit {
+            /// The draft's last part.
+            part: DraftPart,
         },
-        /// Removes a guest that does not run, and its volumes.
+        /// Removes a guest that does not run. Its volumes stay on their disks.
         1 => DeleteGuest {
             /// The guest.
             guest: GuestId,
@@ -65,15 +63,17 @@ tagged! {
             /// True turns failover off.
             on: bool,
         },
-        /// A new volume for a guest that does not run.
-        7 => CreateVolume {
-            /// Its description.
-            volume: Volume,
+        /// Keeps an earlier part of a draft for its [`Commit`](Self::Commit).
+        7 => Stage {
+            /// The part.
+            part: DraftPart,
         },
-        /// Removes a volume of a guest that does not run.
-        8 => DeleteVolume {
-            /// The volume.
-            volume: VolumeId,
+        /// Drops a guest's pending change.
+        8 => DiscardChange {
+            /// The guest.
+            guest: GuestId,
+            /// The revision that has the change.
+            expected: Revision,
         },
         /// A board has an image now, or no longer.
         9 => HoldImage {
@@ -143,32 +143,8 @@ tagged! {
             guest: GuestId,
             /// Its name.
             name: Name,
-            /// Higher goes first, and may displace lower.
-            priority: u8,
-            /// Its anti-affinity set; zero for none.
-            apart: u8,
-            /// The boards that it may run on; empty for all.
-            allowed: BoardSet,
-            /// The configured desired state. It takes effect only if it differs from the one configured before.
-            wanted: Wanted,
-            /// True exempts the guest from automatic balancing.
-            stay: bool,
-        },
-        /// Sets the device spec of a guest that does not run.
-        17 => Equip {
-            /// The guest.
-            guest: GuestId,
-            /// The device spec.
-            devices: DeviceSpec,
-        },
-        /// Names a stopped guest as the successor that replaces this one when it next stops.
-        18 => Replace {
-            /// The guest.
-            guest: GuestId,
-            /// The successor.
-            by: GuestId,
-            /// True stops the guest now. One with firmware first gets time to shut down.
-            now: bool,
+            /// Where and when it runs.
+            settings: GuestSettings,
         },
         /// Records which edition of the configuration is being applied.
         19 => Follow {
@@ -236,22 +212,6 @@ tagged! {
             /// The guest.
             guest: GuestId,
         },
-        /// Sets the addresses of a guest without an owner.
-        30 => SetAddresses {
-            /// The guest.
-            guest: GuestId,
-            /// By NIC index.
-            addresses: NicAddresses,
-            /// The guest whose successor it will be, and whose addresses it may therefore have.
-            replaces: Option<GuestId>,
-        },
-        /// Sets a guest's soft anti-affinity.
-        31 => PreferApart {
-            /// The guest.
-            guest: GuestId,
-            /// Guests with the same number other than zero avoid each other's boards.
-            set: u8,
-        },
         /// Records who manages a guest that belongs to no group.
         32 => SetManager {
             /// The guest.
@@ -280,8 +240,8 @@ tagged! {
         36 => CreateGroup {
             /// Its definition.
             spec: GroupSpec,
-            /// What its members are copies of.
-            template: Template,
+            /// The guest of which its template is a copy.
+            original: GuestId,
         },
         /// Changes a group in place. Existing members keep their configuration until a roll replaces them.
         37 => UpdateGroup {
@@ -289,8 +249,8 @@ tagged! {
             group: GroupId,
             /// Its new definition, with the same name.
             spec: GroupSpec,
-            /// Its new template, if that changes.
-            template: Option<Template>,
+            /// The guest of which its new template is a copy, if that changes.
+            original: Option<GuestId>,
         },
         /// Replaces a group's members one at a time.
         38 => RollGroup {
@@ -317,13 +277,6 @@ tagged! {
             guest: GuestId,
             /// As many boards as before, including the one with the first copy.
             boards: BoardSet,
-        },
-        /// A new guest with machine options. See [`Operation::create_guest`].
-        42 => CreateMachine {
-            /// Its description.
-            spec: GuestSpec,
-            /// Its options. Only a successor can have others.
-            machine: MachineOptions,
         },
         /// Sets a guest's `on_poweroff`, even while it runs.
         43 => SetPowerOffAction {
@@ -459,12 +412,21 @@ tagged! {
             /// The board whose copy stays.
             board: BoardId,
         },
-        /// Records which boards have a successor's new replicated volumes. Any others get them by a resync.
+        /// Records which boards have the replicated volumes that a pending change adds. Others get them by a resync.
         63 => ProvideVolumes {
-            /// The successor.
+            /// The guest.
             guest: GuestId,
+            /// The revision that has the change.
+            expected: Revision,
             /// The boards that have them.
             boards: BoardSet,
+        },
+        /// A board on that record says that its disk lacks one of them.
+        67 => LackVolumes {
+            /// The guest.
+            guest: GuestId,
+            /// The board.
+            board: BoardId,
         },
         /// Records how far the schedule has read the backups back.
         64 => RecordVerification {
@@ -507,39 +469,13 @@ tagged! {
             /// In seconds, up to [`SHUTDOWN_TIMEOUT_MAX_S`](crate::limits::SHUTDOWN_TIMEOUT_MAX_S).
             timeout_s: u16,
         },
-        /// Gives a guest more than the default time to shut down for a drain, its group or its check. A successor
-        /// brings its own, and a member has that of its template.
+        /// Gives a guest more than the default time to shut down for a drain, its group or its check. A pending
+        /// change brings its own, and a member has that of its template.
         66 => SetStopTimeout {
             /// The guest.
             guest: GuestId,
             /// In seconds, up to [`SHUTDOWN_TIMEOUT_MAX_S`](crate::limits::SHUTDOWN_TIMEOUT_MAX_S).
             timeout_s: u16,
         },
-    }
-}
-
-impl Operation {
-    /// The command that creates a guest.
-    #[must_use]
-    pub fn create_guest(spec: GuestSpec, machine: MachineOptions) -> Self {
-        if machine == MachineOptions::KERNEL {
-            Self::CreateGuest { spec }
-        } else {
-            Self::CreateMachine { spec, machine }
-        }
-    }
-
-    /// The command that updates a running guest to `spec`, as far as possible. `stay` exempts it from balancing.
-    #[must_use]
-    pub fn revise(guest: GuestId, spec: GuestSpec, stay: bool) -> Self {
-        Self::Revise {
-            guest,
-            name: spec.name,
-            priority: spec.priority,
-            apart: spec.apart,
-            allowed: spec.allowed,
-            wanted: spec.wanted,
-            stay,
-        }
     }
 }

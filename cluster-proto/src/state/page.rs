@@ -3,18 +3,13 @@
 //! Each table of the state is a [`Section`] of numbered items, and a [`Cursor`] names one item. A page has as many
 //! items from a cursor on as fit. Empty slots and defaults are left out. [`size`](super::size) bounds the total.
 
-use super::ClusterState;
-use super::addresses::NicAddress;
 use super::announcers::Announcement;
 use super::backups::Verification;
-use super::checks::CheckStatus;
+use super::definition::Definition;
 use super::groups::Group;
-use super::lives::GuestAdditions;
-use super::options::GuestOptions;
-use super::policy::GuestPolicy;
+use super::guest::Guest;
 use super::services::{Backends, Service};
-use super::settings::GuestExtensions;
-use super::volume_options::VolumeOptions;
+use super::{ClusterState, GuestEntry};
 use crate::checksum::fnv1a;
 use crate::ids::GuestId;
 use crate::limits::{GROUPS, PAYLOAD, REJOIN_GRACE_MAX_MS, SERVICES};
@@ -28,30 +23,29 @@ pub(super) const RUN: usize = 16;
 choice! {
     /// A table of the cluster state.
     #[derive(PartialOrd, Ord)]
-    #[allow(missing_docs, reason = "each is named after its field of the state")]
+    #[allow(missing_docs, reason = "each is named after what it holds")]
     Section {
         /// One item with all fields that are not tables.
         Head = 0,
         Boards = 1,
         Guests = 2,
-        Extensions = 3,
-        Options = 4,
-        Policies = 5,
-        Checks = 6,
-        Additions = 7,
-        Volumes = 8,
-        Images = 9,
-        Services = 10,
-        Announcements = 11,
-        Groups = 12,
-        Discarded = 13,
-        Placements = 14,
-        Moves = 15,
-        Events = 16,
-        Timestamps = 17,
-        Answers = 18,
+        /// Definitions without their NICs and volumes, which follow in the next two.
+        Definitions = 3,
+        Nics = 4,
+        Volumes = 5,
+        Staged = 6,
+        Images = 7,
+        Services = 8,
+        Announcements = 9,
+        Groups = 10,
+        Discarded = 11,
+        Placements = 12,
+        Moves = 13,
+        Events = 14,
+        Timestamps = 15,
+        Answers = 16,
         /// Follows the last table, and has no items.
-        End = 19,
+        End = 17,
     }
 }
 
@@ -141,13 +135,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         match section {
             Section::Head => 1,
             Section::Boards => B,
-            Section::Guests
-            | Section::Extensions
-            | Section::Options
-            | Section::Policies
-            | Section::Checks
-            | Section::Additions => self.guest_slots(),
-            Section::Volumes => self.volumes.used_slots().len(),
+            Section::Guests => self.guest_slots(),
+            Section::Definitions | Section::Nics | Section::Volumes => G,
+            Section::Staged => self.staged.len(),
             Section::Images => self.images.len(),
             Section::Services => SERVICES,
             Section::Announcements => self.announcements.len(),
@@ -179,16 +169,23 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Writes nothing for an item that is left out. `item` is below the section's [count](Self::item_count).
     fn put_item(&self, section: Section, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
+        let definition = || self.definitions[item].as_ref();
         match section {
             Section::Head => self.put_head(to),
             Section::Boards => put_some(self.boards[item].as_ref(), to),
             Section::Guests => put_unless(&self.guests[item], &Self::NO_GUEST, to),
-            Section::Extensions => put_unless(&self.extensions[item], &GuestExtensions::NONE, to),
-            Section::Options => put_unless(&self.options[item], &GuestOptions::NONE, to),
-            Section::Policies => put_unless(&self.policies[item], &GuestPolicy::NONE, to),
-            Section::Checks => put_unless(&self.checks[item], &CheckStatus::NONE, to),
-            Section::Additions => put_unless(&self.additions[item], &GuestAdditions::NONE, to),
-            Section::Volumes => put_some(self.volumes[item].as_ref(), to),
+            Section::Definitions => definition().map_or(Ok(()), |it| it.put_head(to)),
+            Section::Nics => put_some(
+                definition().map(|it| &it.nics).filter(|it| !it.is_empty()),
+                to,
+            ),
+            Section::Volumes => put_some(
+                definition()
+                    .map(|it| &it.volumes)
+                    .filter(|it| !it.is_empty()),
+                to,
+            ),
+            Section::Staged => self.staged[item].put(to),
             Section::Images => put_some(self.images.get(item), to),
             Section::Services => put_some(self.services[item].as_ref(), to),
             Section::Announcements => self.announcements[item].put(to),
@@ -210,6 +207,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.membership_at.put(to)?;
         self.disarmed.put(to)?;
         self.settings.put(to)?;
+        self.volumes_added_at.put(to)?;
         self.rejoin_grace_ms.put(to)?;
         self.backup_damage_at.put(to)?;
         self.verification.put(to)?;
@@ -245,24 +243,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Section::Head => self.read_head(from)?,
             Section::Boards => *slot(&mut self.boards, item)? = Some(Wire::get(from)?),
             Section::Guests => {
-                *slot(&mut self.guests, item)? = Wire::get(from)?;
+                let is_valid = |it: &GuestEntry| it.guest.as_ref().is_none_or(Self::is_valid_guest);
+                *slot(&mut self.guests, item)? = get_valid(from, is_valid)?;
                 self.use_guest_slot(GuestId(at.item));
             }
-            Section::Extensions => *slot(&mut self.extensions, item)? = Wire::get(from)?,
-            Section::Options => {
-                *slot(&mut self.options, item)? = get_valid(from, Self::are_valid_options)?;
+            Section::Definitions | Section::Nics | Section::Volumes => {
+                self.read_definition(at, from)?
             }
-            Section::Policies => {
-                *slot(&mut self.policies, item)? = get_valid(from, GuestPolicy::is_valid)?;
-            }
-            Section::Checks => *slot(&mut self.checks, item)? = Wire::get(from)?,
-            Section::Additions => {
-                let is_valid = |it: &GuestAdditions| it.keeping.keeper.is_none_or(|it| it.at() < B);
-                *slot(&mut self.additions, item)? = get_valid(from, is_valid)?;
-            }
-            Section::Volumes => {
-                let inserted = self.volumes.insert(item, Wire::get(from)?);
-                inserted.ok_or(Malformed::Range)?;
+            Section::Staged => {
+                let pushed = self.staged.push(Wire::get(from)?);
+                pushed.map_err(|_| Malformed::Range)?;
             }
             Section::Images => {
                 let pushed = self.images.push(Wire::get(from)?);
@@ -308,6 +298,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.membership_at = Wire::get(from)?;
         self.disarmed = Wire::get(from)?;
         self.settings = Wire::get(from)?;
+        self.volumes_added_at = Wire::get(from)?;
         self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
         self.backup_damage_at = Wire::get(from)?;
         self.verification = get_valid(from, |it: &Verification| it.parts <= Verification::PARTS)?;
@@ -331,10 +322,26 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         pushed.map_err(|_| Malformed::Range)
     }
 
-    fn are_valid_options(options: &GuestOptions) -> bool {
-        options.addresses.iter().flatten().all(NicAddress::is_valid)
-            && VolumeOptions::are_valid(&options.volumes)
-            && options.after.iter().all(|slot| usize::from(*slot) < G)
+    /// Reads one of a definition's three items. An invalid one drops the definition.
+    #[inline(never)]
+    fn read_definition(&mut self, at: Cursor, from: &mut Reader<'_>) -> Result<(), Malformed> {
+        let entry = slot(&mut self.definitions, at.item.into())?;
+        match (at.section, &mut *entry) {
+            (Section::Definitions, entry) => *entry = Some(Definition::get_head(from)?),
+            (Section::Nics, Some(definition)) => definition.nics = Wire::get(from)?,
+            (_, Some(definition)) => definition.volumes = Wire::get(from)?,
+            (_, None) => return Err(Malformed::Range),
+        }
+        match entry.take_if(|it| !it.is_valid()) {
+            Some(_) => Err(Malformed::Range),
+            None => Ok(()),
+        }
+    }
+
+    fn is_valid_guest(guest: &Guest) -> bool {
+        guest.policy.is_valid()
+            && guest.after.iter().all(|slot| usize::from(*slot) < G)
+            && guest.keeping.keeper.is_none_or(|it| it.at() < B)
     }
 
     fn is_valid_service(service: &Service) -> bool {

@@ -92,7 +92,7 @@ impl GuestCheck {
 }
 
 record! {
-    /// A guest's failover delay and check. They can change while it runs, and its successor keeps them.
+    /// A guest's failover delay and check. They can change while it runs.
     #[derive(Default)]
     GuestPolicy {
         /// How long it waits for its lost board before it restarts elsewhere, in milliseconds.
@@ -122,7 +122,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn guest_policy(&self, id: GuestId) -> &GuestPolicy {
         static NONE: GuestPolicy = GuestPolicy::NONE;
-        self.policies.get(id.at()).unwrap_or(&NONE)
+        self.guest(id).map_or(&NONE, |it| &it.policy)
     }
 
     /// How long a guest waits for its lost board before it restarts elsewhere.
@@ -156,20 +156,23 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
 
         for guest in (members.unwrap_or(GuestSet::EMPTY) | GuestSet::of(id)).iter() {
-            if self.guest_check(guest).is_some_and(|old| {
-                policy
+            self.update(guest, |guest| {
+                let probe = policy.check.as_ref().map(|it| &it.probe);
+                if guest
+                    .policy
                     .check
                     .as_ref()
-                    .is_none_or(|new| new.probe != old.probe)
-            }) {
-                self.checks[guest.at()].revise();
-            }
-            self.policies[guest.at()].clone_from(policy);
+                    .is_some_and(|old| Some(&old.probe) != probe)
+                {
+                    guest.check.revise();
+                }
+                guest.policy.clone_from(policy);
+            });
         }
         Ok(id.0)
     }
 
-    /// Sets a policy for an operator. A guest without an owner is usually being created, which has its own event.
+    /// Sets a policy for an operator.
     pub(super) fn change_policy(
         &mut self,
         id: GuestId,

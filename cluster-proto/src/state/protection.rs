@@ -2,9 +2,12 @@
 //! board, and resumes there when its owner is fenced.
 
 use super::ClusterState;
+use super::definition::Definition;
 use super::events::EventKind;
 use super::fault::Mutation;
-use super::records::{Denied, Guest, Origin, Phase, Reason, Target, VolumeKind, Wanted};
+use super::guest::Guest;
+use super::records::{Denied, Origin, Phase, Reason, Target, Wanted};
+use super::volumes::VolumeKind;
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId, Tenure};
 use crate::placement::{anti_affinity_conflict, free_mib_as_standby, is_overfull};
 use crate::wire::codec::{choice, record};
@@ -30,6 +33,12 @@ impl Protection {
             VolumeKind::Replicated => self != Self::Snapshot,
             VolumeKind::Local => self == Self::None,
         }
+    }
+
+    /// True if it [allows](Self::allows) all volumes of a definition.
+    #[must_use]
+    pub fn suits(self, definition: &Definition) -> bool {
+        definition.volumes.iter().all(|it| self.allows(it.kind))
     }
 }
 
@@ -107,8 +116,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The state of a guest's protection.
     #[must_use]
     pub fn protection_state(&self, id: GuestId) -> &ProtectionState {
-        self.extensions
-            .get(id.at())
+        self.guest(id)
             .map_or(&ProtectionState::NONE, |it| &it.protection)
     }
 
@@ -130,31 +138,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.protection_state(id).wanted != Protection::None
     }
 
-    /// True if all of a guest's volumes allow that protection mode.
-    #[must_use]
-    pub fn volumes_allow(&self, id: GuestId, wanted: Protection) -> bool {
-        self.volumes_of(id).all(|it| wanted.allows(it.kind))
-    }
-
-    /// True if a volume of this kind suits the guest's protection mode, and the mode that it will inherit as a
-    /// successor.
-    pub(super) fn protection_allows(&self, id: GuestId, kind: VolumeKind) -> bool {
-        let mut former = self.extensions.iter().filter(|it| it.successor == Some(id));
-        self.protection_state(id).wanted.allows(kind)
-            && former.all(|it| it.protection.wanted.allows(kind))
-    }
-
     /// Sets a guest's protection mode.
     ///
     /// # Errors
-    /// `LocalVolume` if one of its volumes, or of its successor's, rules the mode out ([`Protection::allows`]).
+    /// `LocalVolume` if one of its volumes, or of its pending change, rules the mode out ([`Protection::allows`]).
     pub(super) fn protect(&mut self, id: GuestId, wanted: Protection) -> Result<u16, Denied> {
-        self.guest(id).ok_or(Denied::Unknown)?;
-        let allows = |guest| self.volumes_allow(guest, wanted);
-        if !allows(id) || !self.successor(id).is_none_or(allows) {
+        if !self.definitions_of(id).all(|it| wanted.suits(it)) {
             return Err(Denied::LocalVolume);
         }
-        let protection = &mut self.extensions[id.at()].protection;
+        let protection = &mut self.guest_mut(id).ok_or(Denied::Unknown)?.protection;
         let standby = protection.backup.filter(|_| protection.wanted == wanted);
         *protection = ProtectionState {
             wanted,
@@ -186,20 +178,21 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if free_mib_as_standby(self, id, board).is_none() {
             return;
         }
-        self.extensions[id.at()].protection.backup = Some(Standby {
+        let standby = Standby {
             id: MigrationId(self.index.0),
             board,
             tenure,
             ready: false,
-        });
+        };
+        self.update(id, |it| it.protection.backup = Some(standby));
     }
 
     /// Records that a standby can take over from now on.
     pub(super) fn mark_standby_ready(&mut self, id: GuestId, standby_id: MigrationId) {
-        let protection = &mut self.extensions[id.at()].protection;
-        if let Some(standby) = protection
-            .backup
-            .filter(|it| it.id == standby_id && !it.ready)
+        if let Some(protection) = self.guest_mut(id).map(|it| &mut it.protection)
+            && let Some(standby) = protection
+                .backup
+                .filter(|it| it.id == standby_id && !it.ready)
         {
             protection.reset(Some(Standby {
                 ready: true,
@@ -211,10 +204,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Drops a guest's standby, unless it has been replaced already.
     pub(super) fn drop_standby(&mut self, id: GuestId, standby_id: MigrationId, reason: Reason) {
-        let Some(extensions) = self.extensions.get_mut(id.at()) else {
+        let Some(protection) = self.guest_mut(id).map(|it| &mut it.protection) else {
             return;
         };
-        let protection = &mut extensions.protection;
         let Some(standby) = protection.backup.take_if(|it| it.id == standby_id) else {
             return;
         };
@@ -233,8 +225,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         {
             self.drop_standby(id, standby.id, Reason::DestinationLost);
         }
-        let protection = &mut self.extensions[id.at()].protection;
-        if protection.lapsed_on.take_if(|it| *it == board).is_some() {
+        if let Some(protection) = self.guest_mut(id).map(|it| &mut it.protection)
+            && protection.lapsed_on.take_if(|it| *it == board).is_some()
+        {
             protection.lapses = 0;
         }
     }
@@ -276,7 +269,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 .guest(id)
                 .filter(|it| it.is_settled() && !self.is_shutting_down() && !self.awaits_board(id))
             else {
-                self.extensions[at].protection.reset(None);
+                self.update(id, |it| it.protection.reset(None));
                 continue;
             };
             let Some(standby) = self.protection_state(id).backup else {
@@ -294,7 +287,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Why a standby could not take over, apart from a lack of memory.
     fn standby_obstacle(&self, id: GuestId, guest: &Guest, standby: Standby) -> Option<Reason> {
-        let (board, allowed) = (standby.board, guest.spec.allowed);
+        let (board, allowed) = (standby.board, guest.settings.allowed);
         if self.tenure(board) != standby.tenure {
             // A board that is removed from the cluster leaves without a fence.
             Some(Reason::DestinationLost)
@@ -310,7 +303,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Drops standbys from `board`, lowest priority first, until its guests fit.
     fn evict_standbys(&mut self, board: BoardId) {
         while is_overfull(self, board) {
-            let priority = |id: &GuestId| self.guest(*id).map(|it| it.spec.priority);
+            let priority = |id: &GuestId| self.guest(*id).map(|it| it.settings.priority);
             let least = self.standbys_on(board).min_by_key(priority);
             let Some((id, standby)) =
                 least.and_then(|id| Some((id, self.protection_state(id).backup?)))

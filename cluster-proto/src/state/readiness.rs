@@ -4,7 +4,6 @@
 //! save failed starts: a board still checks its volumes when it starts a guest, and one that reports nothing is tried.
 
 use super::ClusterState;
-use super::records::VolumeKind;
 use crate::ids::{BoardId, GuestId};
 use crate::limits::GUESTS;
 use crate::wire::codec::record;
@@ -130,7 +129,7 @@ pub fn keeps_volumes<const B: usize, const G: usize, const D: usize>(
 ) -> bool {
     state
         .volumes_of(id)
-        .any(|it| it.kind != VolumeKind::Ephemeral && state.boards_of(it).has(board))
+        .any(|it| state.boards_of(it).has(board))
 }
 
 /// What keeps a guest from using its volumes on `board` for now, by the boards' `reports`.

@@ -5,7 +5,8 @@
 
 use super::ClusterState;
 use super::events::{Event, EventKind};
-use super::records::{Guest, Phase, Reason};
+use super::guest::Guest;
+use super::records::{Phase, Reason};
 use crate::ids::{BoardId, GuestId};
 
 impl Reason {
@@ -18,7 +19,6 @@ impl Guest {
     #[must_use]
     pub fn cause(&self) -> Reason {
         match (self.phase, self.reason) {
-            // A successor inherits the reason, but has never had an owner.
             (Phase::Leaving | Phase::Unowned, Reason::RESET_IN_LOG) if self.tenure.0 != 0 => {
                 Reason::Reset
             }

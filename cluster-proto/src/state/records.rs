@@ -1,14 +1,10 @@
-//! The cluster state's records of boards, guests, volumes, and the outcomes of operators' commands.
+//! The cluster state's records of boards, of guests' lifecycles, and of the outcomes of operators' commands.
 
 use heapless::String;
 
 use super::class::Class;
-use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Index, MigrationId, Tenure};
+use crate::ids::{BoardId, Incarnation, Index, MigrationId, Tenure};
 use crate::wire::codec::{choice, record, tagged};
-
-/// Ends the name of a successor: the hidden guest that holds another's next configuration. Configured names have no
-/// dot, so it cannot clash.
-pub const SUCCESSOR_SUFFIX: &str = ".next";
 
 /// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
 pub type Name = String<{ crate::values::Name::MAX_BYTES }, u8>;
@@ -115,54 +111,6 @@ choice! {
     }
 }
 
-record! {
-    /// A guest as the operator describes it.
-    GuestSpec {
-        /// Its name, unique in the cluster.
-        name: Name,
-        /// The memory that it takes of a board, in MiB.
-        memory_mib: u32,
-        /// Its vCPUs.
-        vcpus: u16,
-        /// Higher goes first, and may displace lower.
-        priority: u8,
-        /// Its anti-affinity set. Guests with the same number other than zero never share a board.
-        apart: u8,
-        /// The boards that it may run on; empty for all.
-        allowed: BoardSet,
-        /// Its initial desired state.
-        wanted: Wanted,
-        /// The MAC address of its first network card; zeros for none.
-        mac: [u8; 6],
-        /// Its kernel.
-        kernel: Digest,
-        /// Its initial RAM disk; zeros for none.
-        initrd: Digest,
-        /// Its kernel's command line.
-        command_line: CommandLine,
-    }
-}
-
-impl GuestSpec {
-    /// One that is to run on any board, with a single vCPU, the lowest priority, no network card and no images.
-    #[must_use]
-    pub const fn new(name: Name, memory_mib: u32) -> Self {
-        Self {
-            name,
-            memory_mib,
-            vcpus: 1,
-            priority: 1,
-            apart: 0,
-            allowed: BoardSet(0),
-            wanted: Wanted::Running,
-            mac: [0; 6],
-            kernel: NO_IMAGE,
-            initrd: NO_IMAGE,
-            command_line: CommandLine::new(),
-        }
-    }
-}
-
 tagged! {
     /// Where the owner's copy comes from in the current epoch.
     Origin {
@@ -218,87 +166,6 @@ impl Share {
         weight: 100,
         cap: 0,
     };
-}
-
-record! {
-    /// A guest.
-    Guest {
-        /// Its configuration.
-        spec: GuestSpec,
-        /// Its share of CPU time.
-        share: Share,
-        /// Its desired state.
-        wanted: Wanted,
-        /// Its lifecycle phase.
-        phase: Phase,
-        /// Its board; meaningless when `phase` is `Unowned`.
-        owner: BoardId,
-        /// The owner's tenure in which it was assigned.
-        tenure: Tenure,
-        /// How often it failed since it last ran for [`STEADY`](crate::limits::STEADY), or since the operator touched
-        /// it.
-        failures: u8,
-        /// Why it last got or lost an owner.
-        reason: Reason,
-        /// Where the owner's copy comes from.
-        origin: Origin,
-        /// The live migration in flight.
-        moving: Option<Migration>,
-        /// How many migrations were aborted since it got this owner, or since an operator's last command for it.
-        stays: u8,
-        /// Why the last migration was aborted.
-        stay: Reason,
-    }
-}
-
-impl Guest {
-    /// A guest that has never had an owner.
-    pub(super) fn new(spec: &GuestSpec) -> Self {
-        Self {
-            wanted: spec.wanted,
-            spec: spec.clone(),
-            share: Share::DEFAULT,
-            phase: Phase::Unowned,
-            owner: BoardId(0),
-            tenure: Tenure(0),
-            failures: 0,
-            reason: Reason::None,
-            origin: Origin::Fresh {},
-            moving: None,
-            stays: 0,
-            stay: Reason::None,
-        }
-    }
-}
-
-choice! {
-    /// What happens to a volume's contents when its guest starts elsewhere.
-    VolumeKind {
-        /// They stay on their board, and the guest with them.
-        Local = 0,
-        /// They are made from the image at every start.
-        Ephemeral = 1,
-        /// They are kept in sync on several boards.
-        Replicated = 2,
-    }
-}
-
-record! {
-    /// A volume.
-    Volume {
-        /// Its name.
-        name: Name,
-        /// Whose it is.
-        guest: GuestId,
-        /// What becomes of its contents.
-        kind: VolumeKind,
-        /// Where a local one lies, and a replicated one before its guest has ever run.
-        board: BoardId,
-        /// Its size in MiB.
-        size_mib: u32,
-        /// What it starts from; zeros for empty.
-        image: Digest,
-    }
 }
 
 choice! {
@@ -421,10 +288,14 @@ choice! {
         Superseded = 24,
         /// The guest is moving between sites, and may be running at the other.
         Held = 25,
+        /// The guest has been changed or replaced since the revision on which the command is based.
+        Changed = 26,
+        /// Other drafts have evicted a part of this one.
+        Evicted = 27,
     }
 }
 
-/// The `number` of an [`Outcome`] that concerns no guest or volume.
+/// The `number` of an [`Outcome`] that concerns no guest, group or service.
 pub const NO_NUMBER: u16 = u16::MAX;
 
 tagged! {
@@ -432,7 +303,7 @@ tagged! {
     Outcome {
         /// The command has committed and succeeded.
         0 => Done {
-            /// The slot of the guest or volume, or [`NO_NUMBER`].
+            /// The slot of the guest, group or service, or [`NO_NUMBER`].
             number: u16,
         },
         /// It changed nothing.

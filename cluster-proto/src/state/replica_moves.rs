@@ -8,8 +8,9 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Phase, Reason, Volume};
+use super::records::{Denied, Phase, Reason};
 use super::replicas::Replicas;
+use super::volumes::Volume;
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{MIN_REPLICAS, REPLICAS};
 
@@ -73,11 +74,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         board: BoardId,
     ) -> Result<u16, Denied> {
         let lost = self.vacancy_for(id, generation, board)?;
-        if self.extensions[id.at()].replicas.boards.len() == REPLICAS {
+        if self.replicas_mut(id)?.boards.len() == REPLICAS {
             return self.volunteer(id, generation, board);
         }
         self.begin_replica_move(id, lost, board)?;
-        self.additions[id.at()].vacated.set(lost, false);
+        self.update(id, |it| it.vacated.set(lost, false));
         self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
         Ok(id.0)
     }
@@ -94,14 +95,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // Another guest may have had a volume of the same name there since.
         let is_taken = |it: &Volume| {
             it.guest != id
-                && self.has_own_volumes(it.guest)
                 && (self.boards_of(it).has(board) || self.has_had_copy(it.guest, board))
                 && self.replicated(id).any(|own| own.name == it.name)
         };
         // Only `vacated` forgets a board on which a deleted guest has left such a volume.
         self.replicas(id).is_some_and(may_return)
-            && self.additions[id.at()].vacated.has(board)
-            && !self.volumes.iter().flatten().any(is_taken)
+            && self.vacated(id).has(board)
+            && !self.volumes().any(is_taken)
     }
 
     /// Has a guest continue from the former copy on `board`. The replica on `instead_of` becomes a former copy.
@@ -117,13 +117,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
-        let set = &self.extensions[id.at()].replicas;
-        if !self.may_force_former(id, board) || !set.staying().has(instead_of) {
+        let is_staying = |set: &Replicas| set.staying().has(instead_of);
+        if !self.may_force_former(id, board) || !self.replicas(id).is_some_and(is_staying) {
             return Err(Denied::NoBoard);
         }
         self.interrupt_keeping(id);
         self.note_vacated(id, BoardSet::of(instead_of), BoardSet::of(board));
-        let set = &mut self.extensions[id.at()].replicas;
+        let set = self.replicas_mut(id)?;
         set.boards = set.boards.without(instead_of) | BoardSet::of(board);
         set.former.set(board, false);
         set.declined.retain(|it| it.board != instead_of);
@@ -137,7 +137,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         from: BoardId,
         to: BoardId,
     ) -> Result<(), Denied> {
-        let boards = self.extensions[id.at()].replicas.boards | BoardSet::of(to);
+        let boards = self.replicas_mut(id)?.boards | BoardSet::of(to);
         self.set_replica_boards(id, boards, Some(from))
     }
 
@@ -148,7 +148,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         from: BoardId,
         to: BoardId,
     ) -> Result<(), Denied> {
-        let set = &self.extensions[id.at()].replicas;
+        let set = self.replicas_mut(id)?;
         let boards = set.boards.without(from) | BoardSet::of(to);
         let leaving = set.leaving().filter(|it| *it != to);
         self.set_replica_boards(id, boards, leaving)
@@ -161,9 +161,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         boards: BoardSet,
         leaving: Option<BoardId>,
     ) -> Result<(), Denied> {
-        let rules = self.extensions[id.at()].replicas.rules;
+        let rules = self.replicas_mut(id)?.rules;
         self.relocate_replicas(id, boards)?;
-        let set = &mut self.extensions[id.at()].replicas;
+        let set = self.replicas_mut(id)?;
         set.rules = rules;
         set.former = set.former | leaving.into_iter().collect();
         Ok(())
@@ -172,8 +172,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Drops each leaving replica that its guest can do without.
     pub(super) fn finish_replica_moves(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
-            let set = &self.extensions[id.at()].replicas;
-            let (Some(leaving), staying) = (set.leaving(), set.staying()) else {
+            let set = self.guest(id).map(|it| &it.replicas);
+            let Some((leaving, staying)) = set.and_then(|it| Some((it.leaving()?, it.staying())))
+            else {
                 continue;
             };
             let can_go = self.in_sync(id).covers(staying)
@@ -184,11 +185,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 continue;
             }
             // A board removes what is left of a rebuilt copy, but what an operator has moved away stays.
-            let is_rebuilt = !self.additions[id.at()].vacated.has(leaving);
-            self.extensions[id.at()]
-                .replicas
-                .former
-                .set(leaving, is_rebuilt);
+            self.update(id, |it| {
+                it.replicas.former.set(leaving, !it.vacated.has(leaving))
+            });
         }
     }
 }

@@ -3,8 +3,9 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Phase, Reason, Volume};
+use super::records::{Denied, Phase, Reason};
 use super::replica_rules::{Declined, ReplicaObstacle, ReplicaRules};
+use super::volumes::Volume;
 use crate::ids::{BoardId, BoardSet, GuestId, Span};
 
 /// A copy that another board may take over.
@@ -31,7 +32,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             if set.generation != 0 || set.forced {
                 return Err(Denied::Invalid);
             }
-            boards = self.choose_boards(id, (set.first, boards), rules.copies.into())?;
+            let hosts = self.hosts_among(self.allowed_boards(id), set.first);
+            boards = self.choose_boards(hosts, boards, (set.first, boards), rules.copies.into())?;
             if self
                 .guest(id)
                 .is_some_and(|it| it.phase != Phase::Unowned && !boards.has(it.owner))
@@ -39,7 +41,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 return Err(Denied::Running);
             }
         }
-        let set = &mut self.extensions[id.at()].replicas;
+        let set = self.replicas_mut(id)?;
         (set.rules, set.boards) = (rules, boards);
         Ok(id.0)
     }
@@ -97,7 +99,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn has_had_copy(&self, id: GuestId, board: BoardId) -> bool {
         self.replicas(id)
-            .is_some_and(|it| (it.former | self.additions[id.at()].vacated).has(board))
+            .is_some_and(|it| (it.former | self.vacated(id)).has(board))
+    }
+
+    pub(super) fn vacated(&self, id: GuestId) -> BoardSet {
+        self.guest(id).map_or(BoardSet(0), |it| it.vacated)
     }
 
     /// The boards that have a tenure.
@@ -108,26 +114,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Remembers that the `former` boards have had a copy of a guest's volumes, which are on the `current` ones now.
     pub(super) fn note_vacated(&mut self, id: GuestId, former: BoardSet, current: BoardSet) {
-        let vacated = &mut self.additions[id.at()].vacated;
-        *vacated = (*vacated | former) - current;
+        self.update(id, |it| it.vacated = (it.vacated | former) - current);
     }
 
     /// Notes that a guest gives up its volumes. They stay on their boards, where they must not pass for what another
     /// guest has left there under the same name.
     pub(super) fn protect_released_volumes(&mut self, id: GuestId) {
-        if self.is_successor(id) {
-            return;
-        }
-        for at in 0..self.additions.len() {
-            // G is a small capacity, far below 65,536.
-            let other = GuestId(at as u16);
-            if other == id || self.additions[at].vacated.is_empty() {
+        for other in (0..).map(GuestId).take(self.guest_slots()) {
+            if other == id || self.vacated(other).is_empty() {
                 continue;
             }
             let is_namesake = |it: &&Volume| self.volumes_of(other).any(|own| own.name == it.name);
             let namesakes = self.volumes_of(id).filter(is_namesake);
             let taken = namesakes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
-            self.additions[at].vacated = self.additions[at].vacated - taken;
+            self.note_vacated(other, BoardSet(0), taken);
         }
     }
 
@@ -169,7 +169,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !lagging.has(board) {
             return Err(Denied::NoBoard);
         }
-        let declined = &mut self.extensions[id.at()].replicas.declined;
+        let declined = &mut self.replicas_mut(id)?.declined;
         declined.retain(|it| it.board != board && lagging.has(it.board));
         declined.extend(why.map(|why| Declined { board, why }));
         Ok(id.0)
@@ -187,7 +187,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Result<u16, Denied> {
         let lost = self.vacancy_for(id, generation, board)?;
         self.replace_replica(id, lost, board)?;
-        self.extensions[id.at()].replicas.former.set(lost, true);
+        self.replicas_mut(id)?.former.set(lost, true);
         self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
         Ok(id.0)
     }

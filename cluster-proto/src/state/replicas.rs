@@ -4,10 +4,13 @@
 use heapless::Vec;
 
 use super::ClusterState;
+use super::definition::Definition;
 use super::events::EventKind;
 use super::fault::Mutation;
-use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
+use super::guest::PendingChange;
+use super::records::{Denied, Phase, Reason};
 use super::replica_rules::{Declined, ReplicaRules};
+use super::volumes::{Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
 use crate::limits::{BOARD_REPLICAS, MIN_REPLICAS, REPLICAS};
 use crate::values::devices::MAX_GUEST_VOLUMES;
@@ -31,6 +34,38 @@ impl Copy for Replica {}
 pub type InSync = Vec<Replica, REPLICAS>;
 /// How large a guest's replicated volumes are, in their order, MiB.
 pub type Sizes = Vec<u32, MAX_GUEST_VOLUMES, u8>;
+
+record! {
+    /// What an operator asks for when a guest gets its first replicated volumes.
+    #[derive(Copy)]
+    ReplicaRequest {
+        /// How they are kept.
+        rules: ReplicaRules,
+        /// The boards that may have a further copy; empty for all. The first copy is on the volumes' own board.
+        among: BoardSet,
+    }
+}
+
+impl ReplicaRequest {
+    /// The default rules, on any boards.
+    pub const DEFAULT: Self = Self {
+        rules: ReplicaRules::DEFAULT,
+        among: BoardSet(0),
+    };
+}
+
+record! {
+    /// Where a guest's replicated volumes are to be, and how they are kept.
+    #[derive(Copy)]
+    ReplicaPlan {
+        /// The boards that get a copy.
+        boards: BoardSet,
+        /// The one whose copy counts at first.
+        first: BoardId,
+        /// How they are kept.
+        rules: ReplicaRules,
+    }
+}
 
 record! {
     /// What is agreed of a guest's replicated volumes. All of them change together.
@@ -72,6 +107,17 @@ impl Replicas {
         former: BoardSet(0),
     };
 
+    /// Those of volumes that have never been used.
+    #[must_use]
+    pub fn planned(plan: ReplicaPlan) -> Self {
+        Self {
+            boards: plan.boards,
+            first: plan.first,
+            rules: plan.rules,
+            ..Self::NONE
+        }
+    }
+
     /// The replica on a board, if it is in step.
     #[must_use]
     pub fn on(&self, board: BoardId) -> Option<&Replica> {
@@ -102,22 +148,52 @@ record! {
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's replicated volumes.
     pub fn replicated(&self, id: GuestId) -> impl Iterator<Item = &Volume> {
-        self.volumes_of(id)
-            .filter(|it| it.kind == VolumeKind::Replicated)
+        self.definition(id).replicated()
     }
 
     /// What is agreed of a guest's replicated volumes, if it has any.
     #[must_use]
     pub fn replicas(&self, id: GuestId) -> Option<&Replicas> {
         self.replicated(id).next()?;
-        self.extensions.get(id.at()).map(|it| &it.replicas)
+        self.guest(id).map(|it| &it.replicas)
+    }
+
+    pub(super) fn replicas_mut(&mut self, id: GuestId) -> Result<&mut Replicas, Denied> {
+        Ok(&mut self.guest_mut(id).ok_or(Denied::Unknown)?.replicas)
+    }
+
+    /// Where the replicated volumes of a guest's present or pending `definition` are, or go; `None` if it has none.
+    #[must_use]
+    pub fn replica_plan(&self, id: GuestId, definition: &Definition) -> Option<ReplicaPlan> {
+        self.plan_of_volume(id, definition.replicated().next()?)
+    }
+
+    pub(super) fn plan_of_volume(&self, id: GuestId, volume: &Volume) -> Option<ReplicaPlan> {
+        let guest = self.guest(id)?;
+        let pending = guest.pending.and_then(|it| it.replicas);
+        let pending = pending.filter(|_| self.replicated(id).all(|it| it.name != volume.name));
+        Some(pending.unwrap_or(ReplicaPlan {
+            boards: guest.replicas.boards,
+            first: guest.replicas.first,
+            rules: guest.replicas.rules,
+        }))
     }
 
     /// Whether a board runs guests, and may run this one; its `home` may always.
     pub(super) fn may_host(&self, id: GuestId, board: BoardId, home: BoardId) -> bool {
-        let allowed = self.guest(id).map_or(BoardSet(0), |it| it.spec.allowed);
-        let hosts = self.board(board).is_some_and(|entry| !entry.witness);
-        hosts && (board == home || allowed.is_empty() || allowed.has(board))
+        self.hosts_among(self.allowed_boards(id), home).has(board)
+    }
+
+    pub(super) fn allowed_boards(&self, id: GuestId) -> BoardSet {
+        self.guest(id).map_or(BoardSet(0), |it| it.settings.allowed)
+    }
+
+    /// The boards that run guests, and are `home` or among the `allowed` ones. If none is named, all are allowed.
+    pub(super) fn hosts_among(&self, allowed: BoardSet, home: BoardId) -> BoardSet {
+        let hosts = self.boards().filter(|it| !it.1.witness).map(|it| it.0);
+        hosts
+            .filter(|it| *it == home || allowed.is_empty() || allowed.has(*it))
+            .collect()
     }
 
     /// Whether a board can have the replicated volumes of one more guest.
@@ -125,28 +201,36 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.replica_count(board) < BOARD_REPLICAS
     }
 
-    /// A guest gets another replicated volume, whose board is `home`. The first says on which boards all of them are:
-    /// that one, and the next by number that may run the guest.
+    /// Chooses the boards for the replicated volumes of a definition, if it has any: the first volume's own, and the
+    /// next by number. The guest `id` gives up the replicas that it has for these.
     ///
     /// # Errors
-    /// `NoBoard` if there are too few boards, `Capacity` if they have as many replicas as they can.
-    pub(super) fn expect_replicas(&mut self, id: GuestId, home: BoardId) -> Result<(), Denied> {
-        if let Some(known) = self.replicas(id).map(|it| it.boards)
-            && !known.is_empty()
-        {
-            // What is in step now lacks the new one.
-            self.extensions[id.at()].replicas.in_sync.clear();
-            return Ok(());
-        }
-        self.extensions[id.at()].replicas = Replicas {
-            boards: self.choose_boards(id, (home, BoardSet(0)), MIN_REPLICAS)?,
-            first: home,
-            ..Replicas::NONE
+    /// `Invalid` for rules out of range, and those of [`Self::choose_boards`].
+    pub(super) fn plan_replicas(
+        &self,
+        id: Option<GuestId>,
+        definition: &Definition,
+        &ReplicaRequest { rules, among }: &ReplicaRequest,
+    ) -> Result<Option<ReplicaPlan>, Denied> {
+        let Some(first) = definition.replicated().next().map(|it| it.board) else {
+            return Ok(None);
         };
-        Ok(())
+        if !rules.is_valid() {
+            return Err(Denied::Invalid);
+        }
+        let hosts = self.hosts_among(among, first);
+        let own = id.and_then(|it| self.guest(it));
+        let counted = own.map_or(BoardSet(0), super::Guest::replica_boards);
+        let boards =
+            self.choose_boards(hosts, counted, (first, BoardSet(0)), rules.copies.into())?;
+        Ok(Some(ReplicaPlan {
+            boards,
+            first,
+            rules,
+        }))
     }
 
-    /// Replaces the boards that [`expect_replicas`](Self::expect_replicas) chose without knowing their disks. No copy
+    /// Replaces the boards that [`plan_replicas`](Self::plan_replicas) chose without knowing their disks. No copy
     /// becomes current by that: the disks still decide at the guest's first start.
     ///
     /// # Errors
@@ -172,18 +256,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 return Err(Denied::Capacity);
             }
         }
-        self.extensions[id.at()].replicas.boards = boards;
+        self.replicas_mut(id)?.boards = boards;
         Ok(id.0)
     }
 
-    /// So many boards for a guest's replicated volumes: `home`, and the next by number that may run the guest. Those of
-    /// `has` have them already, and come first.
+    /// So many boards for a guest's replicated volumes: `home`, and the next `hosts` by number. Those of `has` have
+    /// them already, and come first. Those of `counted` need no further slot for this guest.
     ///
     /// # Errors
     /// `NoBoard` if there are too few boards, `Capacity` if they have as many replicas as they can.
     pub(super) fn choose_boards(
         &self,
-        id: GuestId,
+        hosts: BoardSet,
+        counted: BoardSet,
         (home, has): (BoardId, BoardSet),
         count: usize,
     ) -> Result<BoardSet, Denied> {
@@ -191,9 +276,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // B is at most 64.
         for (step, board) in (0..2 * B).map(|step| (step, BoardId(((home.at() + step) % B) as u8)))
         {
-            let is_new = step >= B && !has.has(board) && self.may_host(id, board, home);
+            let is_new = step >= B && !has.has(board) && hosts.has(board);
             possible += usize::from(is_new);
-            let fits = has.has(board) || is_new && self.has_replica_slot(board);
+            let has_slot = || counted.has(board) || self.has_replica_slot(board);
+            let fits = has.has(board) || is_new && has_slot();
             if fits && boards.len() < count {
                 boards.set(board, true);
             }
@@ -301,11 +387,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let before = known.members();
         let stays = |board| members.has(board);
-        let set = &mut self.extensions[id.at()].replicas;
-        (set.generation, set.forced) = (change.to, false);
-        (set.in_sync, set.sizes) = (in_sync, change.sizes.clone());
-        set.declined.retain(|it| !stays(it.board));
-        self.additions[id.at()].keeping.refused = BoardSet(0);
+        self.update(id, |guest| {
+            let set = &mut guest.replicas;
+            (set.generation, set.forced) = (change.to, false);
+            (set.in_sync, set.sizes) = (in_sync, change.sizes.clone());
+            set.declined.retain(|it| !stays(it.board));
+            guest.keeping.refused = BoardSet(0);
+        });
         for board in members.iter().filter(|it| !before.has(*it)) {
             self.record_event(EventKind::InStep, Reason::None, board, Some(id));
         }
@@ -331,7 +419,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::NoData);
         }
         self.interrupt_keeping(id);
-        let replicas = &mut self.extensions[id.at()].replicas;
+        let replicas = self.replicas_mut(id)?;
         replicas.in_sync.clear();
         (replicas.first, replicas.forced) = (board, true);
         self.record_operator_event(EventKind::Forced, Some(board), Some(id));
@@ -403,7 +491,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let first = in_sync.first().map_or(known.first, |it| it.board);
         let before = known.boards;
-        let set = &mut self.extensions[id.at()].replicas;
+        let set = self.replicas_mut(id)?;
         if !stays(set.first) {
             set.first = first;
         }
@@ -420,40 +508,44 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the
     /// newest. An operator's choice may be just as old, and would overwrite all that was written since.
     pub(super) fn clear_in_sync_sets(&mut self) {
-        for extensions in &mut self.extensions {
-            extensions.replicas.in_sync.clear();
-            extensions.replicas.forced = false;
+        for guest in self.guests_mut() {
+            guest.replicas.in_sync.clear();
+            guest.replicas.forced = false;
         }
         for id in (0..).map(GuestId).take(self.guest_slots()) {
-            if self.guest(id).is_some() {
-                self.interrupt_keeping(id);
-            }
+            self.interrupt_keeping(id);
         }
     }
 
-    /// What is agreed of the replicas of `by` when it takes the place of `id`. With a volume of the same name they stay
-    /// on the boards where they are, whatever the description would choose now; with the same volumes, what is in step
-    /// stays so, too.
-    pub(super) fn inherited_set(&self, id: GuestId, by: GuestId) -> Replicas {
-        let names = |guest| self.replicated(guest).map(|volume| &volume.name);
-        let is_kept = names(id).any(|name| names(by).any(|it| it == name));
-        let heir = if is_kept { id } else { by };
-        let mut set = self.extensions[heir.at()].replicas.clone();
-        let was_local =
-            |it: &Volume| it.kind == VolumeKind::Local && names(by).any(|name| *name == it.name);
-        if !is_kept
-            && let Some(local) = self
-                .volumes_of(id)
-                .find(|it| was_local(it) && set.boards.has(it.board))
-        {
-            // A dropped copy may still carry the mark of an earlier set, which local writes have not outranked.
-            (set.first, set.forced) = (local.board, true);
-        }
-        if !names(id).eq(names(by)) {
+    /// What is agreed of a guest's replicas once `next` is its definition. With a volume of the same name they stay on
+    /// the boards where they are. With the same volumes, what is in sync stays so, too.
+    pub(super) fn inherited_set(
+        &self,
+        id: GuestId,
+        next: &Definition,
+        change: PendingChange,
+    ) -> Replicas {
+        let present = self.definition(id);
+        let is_kept = next.shares_volume(present, VolumeKind::Replicated);
+        let Some(mut set) = self.replicas(id).filter(|_| is_kept).cloned() else {
+            let mut set = change.replicas.map_or(Replicas::NONE, Replicas::planned);
+            let gains_copies = |local: &&Volume| {
+                next.replicated().any(|it| it.name == local.name) && set.boards.has(local.board)
+            };
+            if let Some(local) = present
+                .volumes_of_kind(VolumeKind::Local)
+                .find(gains_copies)
+            {
+                // A dropped copy may still carry the mark of an earlier set, which local writes have not outranked.
+                (set.first, set.forced) = (local.board, true);
+            }
+            return set;
+        };
+        let [old, new] = [present, next].map(|it| it.replicated().map(|volume| &volume.name));
+        if !old.eq(new) {
             // Without a record the set becomes empty, and the disks decide which copy is the newest.
-            let provided_on = self.additions[by.at()].provided_on;
-            set.in_sync
-                .retain(|it| is_kept && provided_on.has(it.board));
+            let provided_on = change.provided_on.unwrap_or_default();
+            set.in_sync.retain(|it| provided_on.has(it.board));
             set.former = set.former & set.boards;
             if !set.in_sync.is_empty() {
                 // The next owner or keeper reports the sizes of the new volumes.
@@ -462,26 +554,5 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
         }
         set
-    }
-
-    /// The boards that are known to have the new replicated volumes of a guest's successor `id`.
-    #[must_use]
-    pub fn provided_on(&self, id: GuestId) -> BoardSet {
-        let additions = self.additions.get(id.at());
-        additions.map_or(BoardSet(0), |it| it.provided_on)
-    }
-
-    /// Records which boards have the new replicated volumes of a guest that is to become a successor. When it takes the
-    /// other guest's place, only those stay in the in-sync set.
-    ///
-    /// # Errors
-    /// `Running` for a guest with an owner, `Invalid` for one without replicated volumes.
-    pub(super) fn record_provided(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
-        if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
-            return Err(Denied::Running);
-        }
-        self.replicas(id).ok_or(Denied::Invalid)?;
-        self.additions[id.at()].provided_on = boards;
-        Ok(id.0)
     }
 }

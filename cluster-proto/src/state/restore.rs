@@ -16,7 +16,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ///
     /// # Errors
     /// `Running` for a guest that has an owner or is to get one, `NoBoard` if none of that class (or that one) can take
-    /// it, `Invalid` for a name that is none of a file's, and for a guest that waits to take another's place.
+    /// it, `Invalid` for a name that is none of a file's, and for a group's template.
     pub(super) fn restore(
         &mut self,
         guest: GuestId,
@@ -28,7 +28,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if to.is_some_and(|to| self.board(to).is_none()) {
             return Err(Denied::Unknown);
         }
-        if !id.is_of_file() || self.is_successor(guest) || self.is_template(guest) {
+        if !id.is_of_file() || self.is_template(guest) {
             return Err(Denied::Invalid);
         }
         if known.phase != Phase::Unowned || known.wanted != Wanted::Stopped {

@@ -5,9 +5,9 @@ use heapless::{String, Vec};
 use super::ClusterState;
 use super::addresses::AddressUser;
 use super::events::EventKind;
-use super::options::Manager;
+use super::manager::Manager;
 use super::records::{Denied, Name};
-use crate::ids::{GroupId, GuestSet, Index, ServiceId};
+use crate::ids::{GroupId, GuestSet, Index, ServiceId, Uid};
 use crate::limits::{CHECK_PATH_BYTES, SERVICE_BACKENDS, SERVICE_PORTS};
 use crate::placement::lacks_service_memory;
 use crate::values::devices::VLAN_MAX;
@@ -167,8 +167,8 @@ record! {
     Service {
         /// Its definition.
         spec: ServiceSpec,
-        /// The log entry that created it, which distinguishes it from earlier services in the same slot.
-        created: Index,
+        /// Its ID, which distinguishes it from earlier services in the same slot.
+        uid: Uid,
         /// The log entry that last created or updated it.
         revision: Index,
         /// The back ends that get new connections.
@@ -239,7 +239,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         self.services[id.at()] = Some(Service {
             spec: spec.clone(),
-            created: self.index,
+            uid: self.new_uid(&spec.name),
             revision: self.index,
             healthy: GuestSet::EMPTY,
             draining: GuestSet::EMPTY,
@@ -282,9 +282,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !spec.is_valid() {
             return Err(Denied::Invalid);
         }
-        let can_run = |guest| self.guest(guest).is_some() && !self.is_successor(guest);
         let backends_exist = match spec.backends {
-            Backends::Guests { guests } => guests.iter().all(can_run),
+            Backends::Guests { guests } => guests.iter().all(|it| self.guest(it).is_some()),
             Backends::Group { group } => self.group(group).is_some_and(|it| !it.deleting),
         };
         if !backends_exist {

@@ -65,7 +65,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's shutdown, if one is in flight.
     #[must_use]
     pub fn shutdown(&self, id: GuestId) -> Option<Shutdown> {
-        self.options.get(id.at())?.shutdown
+        self.guest(id)?.shutdown
+    }
+
+    pub(super) fn shutdown_mut(&mut self, id: GuestId) -> Option<&mut Shutdown> {
+        self.guest_mut(id)?.shutdown.as_mut()
     }
 
     /// A shutdown that is certain to end the guest's copy.
@@ -118,7 +122,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     fn begin_shutdown(&mut self, id: GuestId, shutdown: Shutdown) {
-        self.options[id.at()].shutdown = Some(shutdown);
+        self.update(id, |it| it.shutdown = Some(shutdown));
         let what = match shutdown.then {
             PowerOffAction::Stop => EventKind::ShuttingDown,
             PowerOffAction::Restart => EventKind::Rebooting,
@@ -135,7 +139,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Keeps a guest running, or brings it back if it is already on its way down.
     pub(super) fn withdraw_shutdown(&mut self, id: GuestId) {
         if !self.amend_cluster_shutdown(id, PowerOffAction::Restart)
-            && let Some(shutdown) = &mut self.options[id.at()].shutdown
+            && let Some(shutdown) = self.shutdown_mut(id)
         {
             (shutdown.mode, shutdown.then) = (ShutdownMode::Withdrawn, PowerOffAction::Restart);
         }
@@ -143,7 +147,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Takes back a drain's share in a guest's shutdown. An operator's request to stop stays.
     pub(super) fn withdraw_drain_shutdown(&mut self, id: GuestId) {
-        let shutdown = self.options[id.at()].shutdown.as_mut();
+        let shutdown = self.shutdown_mut(id);
         if let Some(shutdown) = shutdown.filter(|it| it.reason == Reason::Drained) {
             shutdown.relent();
         }
@@ -173,7 +177,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.retire(id, self.epoch(id), shutdown.reason)
             }
             ShutdownMode::Request | ShutdownMode::Withdrawn => {
-                self.options[id.at()].shutdown = None
+                self.update(id, |it| it.shutdown = None);
             }
         }
     }
@@ -210,18 +214,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Ends the shutdowns of guests whose copies have ended, for whatever reason. This runs after each log entry.
     pub(super) fn finish_shutdowns(&mut self) {
-        for at in 0..self.guest_slots() {
-            // G is a small capacity, far below 65,536.
-            let id = GuestId(at as u16);
-            if let Some(shutdown) = self.shutdown(id)
-                && !self.has_live_copy(id)
-            {
-                self.options[at].shutdown = None;
-                if let Some(guest) = self.guest_mut(id) {
-                    guest.failures = 0;
-                    if shutdown.then == PowerOffAction::Stop {
-                        guest.wanted = Wanted::Stopped;
-                    }
+        for guest in self.guests_mut() {
+            let has_ended = !matches!(guest.phase, Phase::Starting | Phase::Running);
+            if let Some(shutdown) = guest.shutdown.take_if(|_| has_ended) {
+                guest.failures = 0;
+                if shutdown.then == PowerOffAction::Stop {
+                    guest.wanted = Wanted::Stopped;
                 }
             }
         }

@@ -7,8 +7,8 @@ use heapless::Vec;
 
 use super::ClusterState;
 use super::machine_options::PowerOffAction;
+use super::manager::Manager;
 use super::operation::Operation;
-use super::options::Manager;
 use super::records::{Denied, NO_NUMBER, Wanted};
 use crate::checksum::fnv1a;
 use crate::ids::GuestId;
@@ -165,10 +165,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn is_held(&self, id: GuestId) -> bool {
         let stopped = self.guest(id).filter(|it| it.wanted == Wanted::Stopped);
-        let managed = stopped.filter(|_| self.manager(id) == Manager::Kubernetes);
-        managed
-            .and_then(|it| self.placements.get(SitePlacement::guest_key(&it.spec.name)))
-            .is_some_and(|it| it.stage != PlacementStage::Active)
+        stopped.is_some_and(|it| self.is_held_name(&it.name, it.manager))
+    }
+
+    /// True if a guest of that name and manager may be running at another site.
+    pub(super) fn is_held_name(&self, name: &str, manager: Manager) -> bool {
+        let placement = || self.placements.get(SitePlacement::guest_key(name));
+        manager == Manager::Kubernetes
+            && placement().is_some_and(|it| it.stage != PlacementStage::Active)
     }
 
     pub(super) fn would_start_held_guest(&self, operation: &Operation) -> bool {
@@ -178,8 +182,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 then == PowerOffAction::Restart && self.is_held(guest)
             }
             Operation::Want { guest, wanted } => wanted == Wanted::Running && self.is_held(guest),
-            Operation::Revise { guest, wanted, .. } => {
-                let is_new = self.guest(guest).is_some_and(|it| it.spec.wanted != wanted);
+            Operation::Revise {
+                guest, settings, ..
+            } => {
+                let wanted = settings.wanted;
+                let is_new = self
+                    .guest(guest)
+                    .is_some_and(|it| it.settings.wanted != wanted);
                 wanted == Wanted::Running && is_new && self.is_held(guest)
             }
             _ => false,

@@ -4,7 +4,8 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Guest, Phase, Reason, Wanted};
+use super::guest::Guest;
+use super::records::{Denied, Phase, Reason, Wanted};
 use crate::ids::{BoardSet, GuestId, GuestSet};
 use crate::limits::DEPENDENCIES;
 
@@ -27,8 +28,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The guests after which `id` starts.
     #[must_use]
     pub fn dependencies(&self, id: GuestId) -> GuestSet {
-        self.options
-            .get(id.at())
+        self.guest(id)
             .map_or(GuestSet::EMPTY, |it| dependency_set(&it.after))
     }
 
@@ -72,7 +72,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if (after | self.all_dependencies(after)).has(id) {
             return Err(Denied::Invalid);
         }
-        self.options_mut(id)?.after = dependency_list(after).ok_or(Denied::Capacity)?;
+        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
+        guest.after = dependency_list(after).ok_or(Denied::Capacity)?;
         Ok(id.0)
     }
 
@@ -88,8 +89,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Has no guest start after `id` any more, because its slot becomes free.
     pub(super) fn leave_start_order(&mut self, id: GuestId) {
-        for options in &mut self.options {
-            options.after.retain(|slot| u16::from(*slot) != id.0);
+        for guest in self.guests_mut() {
+            guest.after.retain(|slot| u16::from(*slot) != id.0);
         }
     }
 

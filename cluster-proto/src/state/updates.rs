@@ -1,227 +1,248 @@
-//! A guest that is described anew while it exists: at once where that makes no difference to what runs, else by a
-//! successor, which takes its place when it has ended next.
+//! Changes a guest that exists. Its name and settings change at once. A new definition is pending until the guest has
+//! no owner.
 
 use super::ClusterState;
-use super::checks::CheckStatus;
+use super::definition::Definition;
 use super::events::EventKind;
-use super::lives::GuestAdditions;
-use super::options::GuestOptions;
-use super::policy::GuestPolicy;
-use super::records::{Denied, Guest, Name, Phase, Reason, Volume, VolumeKind, Wanted};
-use super::settings::{DeviceSpec, GuestExtensions};
-use crate::ids::{BoardSet, GuestId};
+use super::guest::{Guest, GuestSettings, PendingChange, Revision};
+use super::records::{Denied, Name, Origin, Phase, Wanted};
+use super::replicas::ReplicaRequest;
+use super::volumes::{Volume, VolumeKind};
+use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::wire::codec::record;
 
-/// What of a guest's description may change while it runs.
-pub(super) struct GuestUpdate<'a> {
-    pub name: &'a Name,
-    pub priority: u8,
-    pub apart: u8,
-    pub allowed: BoardSet,
-    pub wanted: Wanted,
-    pub stay: bool,
+record! {
+    /// A new definition for a guest. It replaces any that is pending.
+    GuestChange {
+        /// The guest.
+        guest: GuestId,
+        /// The revision on which the change is based.
+        expected: Revision,
+        /// How its replicated volumes are kept, unless the guest has one of them already.
+        replicas: ReplicaRequest,
+        /// See [`PendingChange::provided_on`].
+        provided_on: Option<BoardSet>,
+        /// The new definition.
+        definition: Definition,
+    }
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Gives a guest another name, priority or choice of boards, or says whether it is to stay. One that runs where it
-    /// may not any more is not driven away: it goes elsewhere when it next starts.
-    pub(super) fn update_guest(
+    /// Renames a guest, or changes its settings. One that runs where it may no longer is not driven away: it goes
+    /// elsewhere when it next starts.
+    pub(super) fn revise_guest(
         &mut self,
         id: GuestId,
-        revision: &GuestUpdate<'_>,
+        name: &Name,
+        settings: GuestSettings,
     ) -> Result<u16, Denied> {
-        let GuestUpdate {
-            name,
-            priority,
-            apart,
-            allowed,
-            wanted,
-            stay,
-        } = *revision;
-        if wanted == Wanted::Running && self.is_template(id) {
+        if settings.wanted == Wanted::Running && self.is_template(id) {
             return Err(Denied::Invalid);
         }
-        if name.is_empty() || (!allowed.is_empty() && !self.boards().any(|it| allowed.has(it.0))) {
+        let has_board =
+            settings.allowed.is_empty() || self.boards().any(|it| settings.allows(it.0));
+        if name.is_empty() || !has_board {
             return Err(Denied::Invalid);
         }
-        if self
-            .guests()
-            .any(|it| it.0 != id && it.2.spec.name == *name)
-        {
+        if self.guests().any(|it| it.0 != id && it.2.name == *name) {
             return Err(Denied::Taken);
         }
-        let guest = self
-            .guests
-            .get_mut(id.at())
-            .and_then(|it| it.guest.as_mut());
-        let spec = &mut guest.ok_or(Denied::Unknown)?.spec;
-        (spec.priority, spec.apart, spec.allowed) = (priority, apart, allowed);
-        let is_renamed = core::mem::replace(&mut spec.name, name.clone()) != *name;
-        let before = core::mem::replace(&mut spec.wanted, wanted);
-        self.extensions[id.at()].stay = stay;
-        if is_renamed {
-            self.record_life(id, |life, now| life.named_at = now);
-        }
+        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
+        guest.name.clone_from(name);
+        let before = core::mem::replace(&mut guest.settings, settings);
         self.record_operator_event(EventKind::Revised, None, Some(id));
-        if before != wanted {
-            return self.set_wanted(id, wanted, EventKind::want(wanted));
+        if before.wanted != settings.wanted {
+            return self.set_wanted(id, settings.wanted, EventKind::want(settings.wanted));
         }
         Ok(id.0)
     }
 
-    /// Says what a guest has beyond its description. One that has an owner was started without it.
-    pub(super) fn set_device_spec(
-        &mut self,
-        id: GuestId,
-        device_spec: &DeviceSpec,
-    ) -> Result<u16, Denied> {
+    /// The guest in slot `id`, unless it is another one or has been changed since it had that revision.
+    fn guest_at(&self, id: GuestId, expected: Revision) -> Result<&Guest, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
-        if guest.phase != Phase::Unowned {
-            return Err(Denied::Running);
-        }
-        self.extensions[id.at()].devices = Some(device_spec.clone());
-        Ok(id.0)
+        let is_unchanged = guest.revision == expected;
+        is_unchanged.then_some(guest).ok_or(Denied::Changed)
     }
 
-    /// Has the guest `by`, which does not run, take the place of `id` when that has ended next; with `now` that is
-    /// ended for it.
-    pub(super) fn replace(&mut self, id: GuestId, by: GuestId, now: bool) -> Result<u16, Denied> {
-        self.guest(id).ok_or(Denied::Unknown)?;
-        let heir = self.guest(by).ok_or(Denied::Unknown)?;
-        if heir.phase != Phase::Unowned || heir.wanted != Wanted::Stopped {
-            return Err(Denied::Running);
-        }
-        let is_anothers = self.is_successor(by) && self.successor(id) != Some(by);
-        if id == by || is_anothers || self.is_successor(id) || self.successor(by).is_some() {
+    /// Gives a guest a new definition: at once if it has no owner, and otherwise at its next start.
+    ///
+    /// # Errors
+    /// `Changed` for another revision, `Invalid` for a guest of a group, `NoData` if the guest could be left with a
+    /// copy that lacks something, and those of [`Self::create_guest`].
+    #[inline(never)]
+    pub(super) fn change_guest(&mut self, change: &GuestChange) -> Result<u16, Denied> {
+        let id = change.guest;
+        let guest = self.guest_at(id, change.expected)?;
+        if self.belongs_to_group(id) {
             return Err(Denied::Invalid);
         }
-        if self.belongs_to_group(id) || self.belongs_to_group(by) {
-            return Err(Denied::Invalid);
-        }
-        if !self.volumes_allow(by, self.protection_state(id).wanted) {
-            return Err(Denied::LocalVolume);
-        }
-        if self.may_lose_data(id, by) {
+        let mut next = change.definition.clone();
+        self.follow_local_volumes(id, &mut next);
+        self.check_definition(Some(id), &next, guest.protection.wanted)?;
+        if self.may_lose_data(id, &next) {
             return Err(Denied::NoData);
         }
-        if let Some(former) = self.successor(id).filter(|former| *former != by) {
-            self.remove_guest(former);
+        let keeps_set = next.shares_volume(self.definition(id), VolumeKind::Replicated);
+        let replicas = match keeps_set {
+            true => None,
+            false => self.plan_replicas(Some(id), &next, &change.replicas)?,
+        };
+        let provided_on = change.provided_on.filter(|_| keeps_set);
+        // A change that takes effect at once needs no slot of its own, so it is possible in a full cluster.
+        let is_at_once = self.may_promote(id, provided_on);
+        let present = is_at_once.then(|| self.definition(id));
+        let replaced = present.into_iter().chain(self.pending(id));
+        let freed: usize = replaced.map(|it| it.volumes.len()).sum();
+        if next.volumes.len() > self.free_volume_slots() + freed {
+            return Err(Denied::Capacity);
         }
-        self.extensions[id.at()].successor = Some(by);
+        let definition = match guest.pending {
+            Some(former) => former.definition,
+            None if is_at_once => guest.definition,
+            None => self.free_definition_slot()?,
+        };
+        let pending = PendingChange {
+            definition,
+            replicas,
+            provided_on,
+        };
+        self.note_new_volumes(&next);
         self.record_operator_event(EventKind::Revised, None, Some(id));
-        if now {
-            self.stop_to_restart(id, Reason::Operator, self.stop_timeout_s(id));
+        self.update(id, Guest::advance_revision);
+        if is_at_once {
+            self.promote(id, &next, pending);
+        } else {
+            self.store_definition(definition, id, &next);
+            self.update(id, |guest| guest.pending = Some(pending));
         }
         Ok(id.0)
     }
 
-    /// Puts successors in the place of guests that have ended.
-    pub(super) fn promote_successors(&mut self) {
-        for at in 0..self.guest_slots() {
-            // G is a small capacity, far below 65,536.
-            let id = GuestId(at as u16);
-            let ended = |guest: &Guest| guest.phase == Phase::Unowned;
-            if let Some(by) = self.successor(id)
-                && self.guest(id).is_some_and(ended)
-                && !self.would_strand(id, by)
+    /// Drops a guest's pending change, if it has one.
+    pub(super) fn discard_change(
+        &mut self,
+        id: GuestId,
+        expected: Revision,
+    ) -> Result<u16, Denied> {
+        if let Some(pending) = self.guest_at(id, expected)?.pending {
+            self.take_definition(pending.definition);
+            self.update(id, |guest| guest.pending = None);
+            self.update(id, Guest::advance_revision);
+            self.record_operator_event(EventKind::Revised, None, Some(id));
+        }
+        Ok(id.0)
+    }
+
+    /// Records which boards have the replicated volumes that a guest's pending change adds to its set.
+    ///
+    /// # Errors
+    /// `Changed` for another revision, or if the change is no longer pending; `Invalid` if it starts a new set.
+    pub(super) fn record_provided(
+        &mut self,
+        id: GuestId,
+        expected: Revision,
+        boards: BoardSet,
+    ) -> Result<u16, Denied> {
+        let mut pending = self
+            .guest_at(id, expected)?
+            .pending
+            .ok_or(Denied::Changed)?;
+        if pending.replicas.is_some() {
+            return Err(Denied::Invalid);
+        }
+        pending.provided_on = Some(boards);
+        self.update(id, |guest| guest.pending = Some(pending));
+        Ok(id.0)
+    }
+
+    /// Takes `board` off that record, because its disk lacks one of the volumes.
+    pub(super) fn record_missing(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
+        let pending = self.guest_mut(id).and_then(|it| it.pending.as_mut());
+        let boards = pending.and_then(|it| it.provided_on.as_mut());
+        boards.ok_or(Denied::Unknown)?.set(board, false);
+        Ok(id.0)
+    }
+
+    /// The boards that have the replicated volumes which a guest's pending change adds, if that is recorded.
+    #[must_use]
+    pub fn provided_on(&self, id: GuestId) -> Option<BoardSet> {
+        self.guest(id)?.pending?.provided_on
+    }
+
+    /// The replicated volumes that a guest's pending change adds.
+    pub fn gained_volumes(&self, id: GuestId) -> impl Iterator<Item = &Volume> {
+        let pending = self
+            .pending(id)
+            .into_iter()
+            .flat_map(Definition::replicated);
+        pending.filter(move |new| self.replicated(id).all(|it| it.name != new.name))
+    }
+
+    /// False while a guest has an owner, or if no board with its data has its new volumes. It then starts with its
+    /// former disks, and the change waits for a later start.
+    fn may_promote(&self, id: GuestId, provided_on: Option<BoardSet>) -> bool {
+        self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
+            && provided_on.is_none_or(|it| !(self.with_data(id) & it).is_empty())
+    }
+
+    /// Gives guests that have ended their pending definitions. This runs after each log entry.
+    pub(super) fn promote_pending_changes(&mut self) {
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            if let Some(pending) = self.guest(id).and_then(|it| it.pending)
+                && self.may_promote(id, pending.provided_on)
             {
-                self.promote_successor(id, by);
+                self.promote_stored(id, pending);
             }
         }
     }
 
-    /// Whether a guest could start as it is, but not with the new volumes of its successor `by`, because no board with
-    /// its data has those. The change then waits for a later start.
-    fn would_strand(&self, id: GuestId, by: GuestId) -> bool {
-        let provided_on = self.provided_on(by);
-        !provided_on.is_empty() && (self.with_data(id) & provided_on).is_empty()
+    // Not inlined, so that the definition is not on the stack for every log entry.
+    #[inline(never)]
+    fn promote_stored(&mut self, id: GuestId, pending: PendingChange) {
+        if let Some(next) = &self.take_definition(pending.definition) {
+            // A change that was checked against the former definition may be wrong for this one.
+            self.update(id, Guest::advance_revision);
+            self.promote(id, next, pending);
+        }
     }
 
-    fn promote_successor(&mut self, id: GuestId, by: GuestId) {
-        let replicas = self.inherited_set(id, by);
-        self.protect_released_volumes(id);
-        let before = &self.extensions[id.at()].replicas;
-        self.note_vacated(id, before.boards | before.former, replicas.boards);
-        // What former boards have under the name of a volume that they never had may be another guest's.
-        let is_replicated = |it: &Volume| it.kind == VolumeKind::Replicated;
-        let had_replicas = self.volumes_of(id).any(is_replicated);
-        let is_new = |it: &Volume| {
-            let mut own = self.volumes_of(id).filter(|own| own.name == it.name);
-            !own.any(|own| is_replicated(own) || !had_replicas || !is_replicated(it))
-        };
-        if self.volumes_of(by).any(is_new) {
-            self.additions[id.at()].vacated = BoardSet(0);
-        }
-        let described_home = self.inherit_home(id, by);
-        let heir = self.guests[by.at()].guest.take();
-        let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);
-        self.options[id.at()].addresses = options.addresses;
-        self.options[id.at()].volumes = options.volumes;
-        self.options[id.at()].machine = options.machine;
-        self.policies[by.at()] = GuestPolicy::NONE;
-        self.checks[by.at()] = CheckStatus::NONE;
-        self.additions[id.at()].stop_timeout = self.additions[by.at()].stop_timeout;
-        self.additions[by.at()] = GuestAdditions::NONE;
-        self.interrupt_keeping(id);
-        if self.guest_check(id).is_some() {
-            self.checks[id.at()].revise();
-        }
-        self.revoke_access(by);
-        self.leave_services(by);
-        self.leave_start_order(by);
-        let extensions = core::mem::replace(&mut self.extensions[by.at()], GuestExtensions::NONE);
-        self.extensions[id.at()] = GuestExtensions {
-            successor: None,
-            limits: self.extensions[id.at()].limits,
-            stay: self.extensions[id.at()].stay,
-            moves: self.extensions[id.at()].moves.clone(),
-            protection: self.extensions[id.at()].protection.clone(),
-            replicas,
-            described_home,
-            ..extensions
-        };
-        let (Some(former), Some(mut heir)) = (self.guests[id.at()].guest.take(), heir) else {
-            debug_assert!(
-                false,
-                "whoever is removed is nobody's successor, and has none"
-            );
+    /// Makes `next` a guest's definition, and frees the slot of `pending`.
+    fn promote(&mut self, id: GuestId, next: &Definition, pending: PendingChange) {
+        let Some(guest) = self.guest(id) else {
             return;
         };
-        (heir.spec.name, heir.spec.wanted) = (former.spec.name, former.spec.wanted);
-        (heir.wanted, heir.share, heir.reason) = (former.wanted, former.share, former.reason);
-        self.guests[id.at()].guest = Some(heir);
-        for volume in &mut self.volumes {
-            match volume {
-                Some(its) if its.guest == id => *volume = None,
-                Some(its) if its.guest == by => its.guest = id,
-                _ => {}
+        let (slot, before) = (
+            guest.definition,
+            guest.replicas.boards | guest.replicas.former,
+        );
+        let replicas = self.inherited_set(id, next, pending);
+        let gains_name = gains_volume_name(self.definition(id), next);
+        self.protect_released_volumes(id);
+        self.note_vacated(id, before, replicas.boards);
+        self.take_definition(pending.definition);
+        self.store_definition(slot, id, next);
+        self.interrupt_keeping(id);
+        self.update(id, |guest| {
+            (guest.pending, guest.replicas, guest.strain) = (None, replicas, None);
+            (guest.failures, guest.stays, guest.origin) = (0, 0, Origin::Fresh {});
+            // What former boards have under the name of a volume that they never had may be another guest's.
+            if gains_name {
+                guest.vacated = BoardSet(0);
             }
-        }
+            if guest.policy.check.is_some() {
+                guest.check.revise();
+            }
+        });
         self.record_operator_event(EventKind::Replaced, None, Some(id));
     }
+}
 
-    /// Removes a guest with all that is its own: its volumes, its successor, and that it is to be one.
-    pub(super) fn remove_guest(&mut self, id: GuestId) {
-        self.protect_released_volumes(id);
-        let mut next = Some(id);
-        while let Some(id) = next {
-            next =
-                core::mem::replace(&mut self.extensions[id.at()], GuestExtensions::NONE).successor;
-            self.guests[id.at()].guest = None;
-            self.options[id.at()] = GuestOptions::NONE;
-            self.policies[id.at()] = GuestPolicy::NONE;
-            self.checks[id.at()] = CheckStatus::NONE;
-            self.additions[id.at()] = GuestAdditions::NONE;
-            self.revoke_access(id);
-            self.leave_services(id);
-            self.leave_group(id);
-            self.leave_start_order(id);
-            for extensions in &mut self.extensions {
-                extensions.successor = extensions.successor.filter(|it| *it != id);
-            }
-            for volume in &mut self.volumes {
-                *volume = volume.take().filter(|volume| volume.guest != id);
-            }
-        }
-        self.volumes.reindex();
-    }
+/// True if `next` has a volume that the boards of the former copies of `present` have never had.
+fn gains_volume_name(present: &Definition, next: &Definition) -> bool {
+    let is_replicated = |it: &Volume| it.kind == VolumeKind::Replicated;
+    let had_replicas = present.volumes.iter().any(is_replicated);
+    next.volumes.iter().any(|new| {
+        let mut own = present.volumes.iter().filter(|own| own.name == new.name);
+        !own.any(|own| is_replicated(own) || !had_replicas || !is_replicated(new))
+    })
 }

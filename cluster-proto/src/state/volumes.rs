@@ -1,80 +1,227 @@
-//! Guests' volumes.
+//! Guests' disks, and the volumes or images behind them.
+
+use core::slice::Iter;
+
+use heapless::{String, Vec};
 
 use super::ClusterState;
-use super::records::{Denied, Phase, Volume, VolumeKind};
-use crate::ids::VolumeId;
+use super::definition::Definition;
+use super::records::{Denied, Digest, NO_IMAGE, Name};
+use crate::ids::{BoardId, GuestId, GuestSet};
+use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, Serial};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
 /// The largest volume, in MiB: that of the largest [`DiskSize`](crate::manifest::DiskSize).
-pub(super) const VOLUME_MIB_MAX: u32 = 1 << 21;
+const VOLUME_MIB_MAX: u32 = 1 << 21;
+/// The bits of the first byte of encoded [`VolumeOptions`].
+const THIN: u8 = 1 << 0;
+const SINGLE_COPY_CHOSEN: u8 = 1 << 1;
+
+choice! {
+    /// What happens to a volume's contents when its guest starts elsewhere.
+    VolumeKind {
+        /// They stay on their board, and the guest with them.
+        Local = 0,
+        /// They are made from the image at every start.
+        Ephemeral = 1,
+        /// They are kept in sync on several boards.
+        Replicated = 2,
+    }
+}
+
+record! {
+    /// A guest's disk, and the volume behind it.
+    Volume {
+        /// The volume's name.
+        name: Name,
+        /// The guest in whose definition it is. The cluster state fills this in.
+        guest: GuestId,
+        /// What becomes of its contents.
+        kind: VolumeKind,
+        /// Where a local one lies, and a replicated one before its guest has ever run.
+        board: BoardId,
+        /// An ephemeral one's size in MiB.
+        size_mib: u32,
+        /// What an ephemeral one starts from; zeros for none.
+        image: Digest,
+        /// Whether the guest can only read it.
+        read_only: bool,
+        /// The memory for what the guest writes to an ephemeral one, in MiB.
+        overlay_mib: Option<u32>,
+        /// The serial number that the guest sees.
+        serial: String<{ Serial::MAX_BYTES }, u8>,
+        /// How boards create it.
+        options: VolumeOptions,
+    }
+}
+
+impl Volume {
+    /// A writable volume without a size or an image. Its serial number is the start of its name.
+    #[must_use]
+    pub fn new(name: Name, kind: VolumeKind, board: BoardId) -> Self {
+        let serial = name.get(..Serial::MAX_BYTES).unwrap_or(&name);
+        Self {
+            serial: serial.try_into().unwrap_or_default(),
+            name,
+            guest: GuestId(0),
+            kind,
+            board,
+            size_mib: 0,
+            image: NO_IMAGE,
+            read_only: false,
+            overlay_mib: None,
+            options: VolumeOptions::default(),
+        }
+    }
+
+    /// True if it lies on boards' disks.
+    #[must_use]
+    pub fn is_stored(&self) -> bool {
+        self.kind != VolumeKind::Ephemeral
+    }
+
+    /// True if a guest would get the same disk from both.
+    #[must_use]
+    pub fn is_same_disk(&self, other: &Self) -> bool {
+        (&self.name, self.kind, self.board) == (&other.name, other.kind, other.board)
+            && (self.size_mib, &self.image) == (other.size_mib, &other.image)
+            && (self.read_only, self.overlay_mib) == (other.read_only, other.overlay_mib)
+            && self.serial == other.serial
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.size_mib <= VOLUME_MIB_MAX && self.options.is_valid()
+    }
+}
+
+/// How a volume is created on a pool. It has no effect on a volume that exists.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct VolumeOptions {
+    /// No space is reserved for it.
+    pub is_thin: bool,
+    /// An operator has chosen to keep a single copy. This counts for all volumes of its guest, and only tools read it.
+    pub is_single_copy_chosen: bool,
+    /// The template of which it starts as a clone.
+    pub template: Option<Name>,
+    /// The size of that clone in MiB; zero for the template's own.
+    pub size_mib: u32,
+}
+
+impl Wire for VolumeOptions {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let flags = flag(self.is_thin, THIN) | flag(self.is_single_copy_chosen, SINGLE_COPY_CHOSEN);
+        flags.put(to)?;
+        self.template.put(to)?;
+        self.size_mib.put(to)
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let flags = u8::get(from)?;
+        if flags & !(THIN | SINGLE_COPY_CHOSEN) != 0 {
+            return Err(Malformed::Range);
+        }
+        Ok(Self {
+            is_thin: flags & THIN != 0,
+            is_single_copy_chosen: flags & SINGLE_COPY_CHOSEN != 0,
+            template: Wire::get(from)?,
+            size_mib: Wire::get(from)?,
+        })
+    }
+}
+
+impl VolumeOptions {
+    /// True if every value is in its range.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        let is_label = |name: &Name| crate::values::Name::new(name).is_ok();
+        self.size_mib <= VOLUME_MIB_MAX && self.template.as_ref().is_none_or(is_label)
+    }
+
+    /// True if these can be one guest's. Only its configured disks have templates, and the journal has space for no
+    /// more.
+    pub(crate) fn are_valid(list: &[Self]) -> bool {
+        list.iter().all(Self::is_valid)
+            && list.iter().filter(|it| it.template.is_some()).count() <= MAX_DISKS
+    }
+}
+
+/// The options of a guest's volumes, in the order of its disks. Those beyond the end have the defaults.
+pub type VolumeOptionList = Vec<VolumeOptions, MAX_GUEST_DISKS, u8>;
+
+impl Definition {
+    /// Replaces the options of all its volumes.
+    pub fn set_volume_options(&mut self, options: &[VolumeOptions]) {
+        for (at, volume) in self.volumes.iter_mut().enumerate() {
+            volume.options = options.get(at).cloned().unwrap_or_default();
+        }
+    }
+}
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Adds a volume; also how a manifest's volumes come into the first cluster state.
+    /// A guest's volumes, in the order of its disks.
+    pub fn volumes_of(&self, guest: GuestId) -> Iter<'_, Volume> {
+        self.definition(guest).volumes.iter()
+    }
+
+    /// The volumes that guests have now.
+    pub fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.guests().flat_map(|it| self.volumes_of(it.0))
+    }
+
+    /// The volumes that guests have now or get at their next start. One that a guest keeps is listed twice.
+    pub fn all_volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.all_definitions().flat_map(|it| &it.1.volumes)
+    }
+
+    /// How many more volumes definitions may have.
+    pub(super) fn free_volume_slots(&self) -> usize {
+        D.saturating_sub(self.all_volumes().count())
+    }
+
+    /// The guests with a volume that starts from the template `name`, including those that groups copy.
+    #[must_use]
+    pub fn template_users(&self, name: &str) -> GuestSet {
+        let uses = |volume: &&Volume| volume.options.template.as_deref() == Some(name);
+        self.all_volumes().filter(uses).map(|it| it.guest).collect()
+    }
+
+    /// Sets the options of a guest's volumes, also in a pending change that keeps them.
     ///
     /// # Errors
-    /// `Unknown` for a guest or board that is not there, `Running` for a guest with an owner, `Invalid` for a size out
-    /// of range, `LocalVolume` for one that the guest's protection does not allow, `Taken`, `Capacity`, and for a
-    /// replicated one `NoBoard`.
-    pub fn create_volume(&mut self, volume: &Volume) -> Result<u16, Denied> {
-        if volume.size_mib > VOLUME_MIB_MAX {
+    /// `Unknown` if there is no such guest; `Invalid` for a value out of range, and for a guest of a group.
+    pub(super) fn set_volume_options(
+        &mut self,
+        id: GuestId,
+        options: &[VolumeOptions],
+    ) -> Result<u16, Denied> {
+        if self.belongs_to_group(id) || !VolumeOptions::are_valid(options) {
             return Err(Denied::Invalid);
         }
-        let guest = self.guest(volume.guest).ok_or(Denied::Unknown)?;
-        if guest.phase != Phase::Unowned {
-            return Err(Denied::Running);
+        let mut pending = VolumeOptionList::new();
+        for volume in self.pending(id).iter().flat_map(|it| &it.volumes) {
+            let own = match self.volumes_of(id).position(|it| it.name == volume.name) {
+                Some(at) => options.get(at).cloned().unwrap_or_default(),
+                None => volume.options.clone(),
+            };
+            pending.extend([own]);
         }
-        if volume.kind != VolumeKind::Ephemeral && self.board(volume.board).is_none() {
-            return Err(Denied::Unknown);
+        if !VolumeOptions::are_valid(&pending) {
+            return Err(Denied::Invalid);
         }
-        // A group deletes the volumes of members that it removes, so they may have only those that it gave them.
-        let would_be_lost =
-            volume.kind != VolumeKind::Ephemeral && self.belongs_to_group(volume.guest);
-        if would_be_lost || !self.protection_allows(volume.guest, volume.kind) {
-            return Err(Denied::LocalVolume);
+        let present = self.definition_mut(id).ok_or(Denied::Unknown)?;
+        present.set_volume_options(options);
+        if let Some(definition) = self.pending_mut(id) {
+            definition.set_volume_options(&pending);
         }
-        if self
-            .volumes_of(volume.guest)
-            .any(|it| it.name == volume.name)
-        {
-            return Err(Denied::Taken);
-        }
-        let at = self.free_volume_slot().ok_or(Denied::Capacity)?;
-        if volume.kind == VolumeKind::Replicated {
-            self.expect_replicas(volume.guest, volume.board)?;
-        }
-        self.volumes.insert(at, volume.clone());
-        self.interrupt_keeping(volume.guest);
-        self.undo_discard(&volume.name);
-        // D is a small capacity, far below 65,536.
-        Ok(at as u16)
-    }
-
-    pub(super) fn free_volume_slot(&self) -> Option<usize> {
-        self.volumes.iter().position(Option::is_none)
-    }
-
-    pub(super) fn delete_volume(&mut self, id: VolumeId) -> Result<u16, Denied> {
-        let slot = self
-            .volumes
-            .get(usize::from(id.0))
-            .and_then(Option::as_ref)
-            .ok_or(Denied::Unknown)?;
-        if self
-            .guest(slot.guest)
-            .is_some_and(|guest| guest.phase != Phase::Unowned)
-        {
-            return Err(Denied::Running);
-        }
-        let (guest, disk) = (
-            slot.guest,
-            self.volumes_of(slot.guest).position(|it| it == slot),
-        );
-        if let Some((options, disk)) = self.options.get_mut(guest.at()).zip(disk)
-            && disk < options.volumes.len()
-        {
-            options.volumes.remove(disk);
-        }
-        self.volumes[usize::from(id.0)] = None;
-        self.interrupt_keeping(guest);
         Ok(id.0)
+    }
+
+    /// Notes that a definition with volumes has been entered. Boards' earlier reports say nothing about those.
+    pub(super) fn note_new_volumes(&mut self, definition: &Definition) {
+        for volume in definition.stored() {
+            self.volumes_added_at = self.index;
+            self.undo_discard(&volume.name);
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Micros,
-    MigrationId, ServiceId, Span, StorageId, Tenure, Term, VolumeId,
+    MigrationId, ServiceId, Span, StorageId, Tenure, Term, Uid,
 };
 
 /// Why bytes are not a value.
@@ -192,7 +192,7 @@ macro_rules! wrappers {
 }
 wrappers!(
     GuestId,
-    VolumeId,
+    Uid,
     Incarnation,
     StorageId,
     Term,

@@ -6,7 +6,7 @@ use cluster_proto::service::load::{GuestTotals, Totals};
 use cluster_proto::state::types::{
     CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason, Wanted,
 };
-use test_kit::{Cluster, guest_spec};
+use test_kit::{Cluster, create, new_guest, revise};
 
 use super::{WEB, new_cluster};
 
@@ -35,23 +35,22 @@ fn scene_on(is_chosen: impl Fn(&Cluster, usize) -> bool) -> Scene {
     let board = (0..3).find(|it| is_chosen(&cluster, *it)).expect("a board");
     if cluster.owner(WEB) != Some(board) {
         // A migration would start the guest's cooldown, so it is restarted there.
-        let spec = cluster.state().guest(WEB).expect("there").spec.clone();
-        let mut pinned = spec.clone();
-        pinned.allowed = BoardSet(1 << board);
         let want = |wanted| Operation::Want { guest: WEB, wanted };
         cluster.submit(want(Wanted::Stopped));
         cluster.run(Span::millis(1_000));
-        cluster.submit(Operation::revise(WEB, pinned, false));
+        cluster.submit(revise(cluster.state(), WEB, |it| {
+            it.allowed = BoardSet(1 << board)
+        }));
         cluster.submit(want(Wanted::Running));
         cluster.run_until("a restart", Span::millis(3_000), |it| {
             it.owner(WEB) == Some(board)
         });
-        cluster.submit(Operation::revise(WEB, spec, false));
+        cluster.submit(revise(cluster.state(), WEB, |it| it.allowed = BoardSet(0)));
     }
-    let kernel = cluster.state().guest(WEB).expect("there").spec.kernel;
-    let mut job = guest_spec("job", kernel);
-    (job.vcpus, job.allowed) = (2, BoardSet(1 << board));
-    let made = cluster.submit(Operation::CreateGuest { spec: job });
+    let kernel = cluster.state().definition(WEB).kernel;
+    let mut job = new_guest("job", kernel);
+    (job.definition.vcpus, job.settings.allowed) = (2, BoardSet(1 << board));
+    let made = cluster.submit(create(job));
     assert_eq!(made, Outcome::Done { number: JOB.0 });
     cluster.run_until("both guests", Span::millis(3_000), |cluster| {
         let job = cluster.state().guest(JOB);
@@ -116,7 +115,7 @@ fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
     let order = order.expect("it has been busy for more than a minute");
     assert_eq!(order.reason, Reason::Balanced);
     assert_ne!(order.to.at(), scene.board);
-    let strain = state.extensions[WEB.at()].strain.clone();
+    let strain = state.guest(WEB).expect("there").strain.clone();
     let Some(Overload {
         board,
         busy,
@@ -206,12 +205,13 @@ fn a_guest_whose_board_is_lost_goes_where_cores_are_free() {
     let mut scene = scene();
     let lost = scene.board;
     let [busy, idle] = [1, 2].map(|step| (lost + step) % 3);
-    let kernel = scene.cluster.state().guest(WEB).expect("there").spec.kernel;
+    let kernel = scene.cluster.state().definition(WEB).kernel;
     // By its memory the busy board is the better one.
     for (name, board, memory_mib) in [("busy", busy, 32), ("idle", idle, 128)] {
-        let mut spec = guest_spec(name, kernel);
-        (spec.vcpus, spec.allowed, spec.memory_mib) = (2, BoardSet(1 << board), memory_mib);
-        scene.order(Operation::CreateGuest { spec });
+        let mut guest = new_guest(name, kernel);
+        (guest.definition.vcpus, guest.definition.memory_mib) = (2, memory_mib);
+        guest.settings.allowed = BoardSet(1 << board);
+        scene.order(create(guest));
     }
     scene.order(Operation::Balance { on: false });
     for _ in 0..150 {
@@ -297,14 +297,7 @@ fn a_cap_follows_its_guests_need() {
 #[test]
 fn who_is_to_stay_goes_when_an_operator_wants_it() {
     let mut scene = scene();
-    let spec = scene
-        .cluster
-        .state()
-        .guest(WEB)
-        .expect("there")
-        .spec
-        .clone();
-    scene.order(Operation::revise(WEB, spec, true));
+    scene.order(revise(scene.cluster.state(), WEB, |it| it.stay = true));
     // Neither a busy board nor a need that this one cannot meet has it moved.
     let limits = Some(CapLimits {
         least: 20,

@@ -6,10 +6,10 @@ use cluster_proto::encryption::{Channel, Support, is_sealed};
 use cluster_proto::ids::{BoardId, BoardSet, Span};
 use cluster_proto::node::Path;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::state::types::{Operation, Outcome};
+use cluster_proto::state::types::Outcome;
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::message::{KIND_HANDSHAKE, has_secrets};
-use test_kit::{BoardSpec, Cluster, Datagram, example_kernel, guest_spec};
+use test_kit::{BoardSpec, Cluster, Datagram, create, example_kernel, new_guest};
 
 use super::WEB;
 
@@ -50,8 +50,7 @@ fn contains(datagram: &Datagram, mark: &[u8]) -> bool {
 
 /// Creates the guest [`MARK`], and returns the boards to which its name has gone in the clear.
 fn readers_of_a_command(cluster: &mut Cluster) -> Vec<usize> {
-    let spec = guest_spec(MARK, example_kernel().0);
-    let outcome = cluster.submit(Operation::CreateGuest { spec });
+    let outcome = cluster.submit(create(new_guest(MARK, example_kernel().0)));
     assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
     cluster.run(Span::millis(500));
     let mut clear = captured(cluster);

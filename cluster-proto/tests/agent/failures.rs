@@ -6,7 +6,7 @@ use cluster_proto::limits::HEARTBEAT;
 use cluster_proto::node::{LinkState, Path};
 use cluster_proto::service::{ImageRefusal, ServiceMessage};
 use cluster_proto::state::types::{Operation, Outcome, Phase, Wanted};
-use test_kit::{Cluster, FullAgent, board_endpoint, example_kernel, guest_spec, image_of};
+use test_kit::{Cluster, FullAgent, board_endpoint, create, example_kernel, image_of, new_guest};
 
 use super::{WEB, linked, new_cluster, upload};
 
@@ -119,9 +119,7 @@ fn a_tool_gives_an_image_and_a_guest_starts_from_it() {
     assert!(stored.is_complete && stored.bytes == bytes);
     cluster.network.loss_per_mille = 0;
     cluster.run(Span::millis(500));
-    let outcome = cluster.submit(Operation::CreateGuest {
-        spec: guest_spec("new", digest),
-    });
+    let outcome = cluster.submit(create(new_guest("new", digest)));
     assert_eq!(outcome, Outcome::Done { number: 1 });
     cluster.run_until("the new guest", Span::millis(5_000), |cluster| {
         cluster

@@ -35,7 +35,7 @@ impl Download {
                     held,
                 })
                 .unwrap();
-            state.guests[WEB.at()].guest.as_mut().unwrap().spec.kernel = digest;
+            state.definition_mut(WEB).unwrap().kernel = digest;
             if !spec.images.is_empty() {
                 spec.images = [(digest, image.clone())].into();
             }

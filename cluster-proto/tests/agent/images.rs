@@ -3,7 +3,7 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
 use cluster_proto::service::ImageRefusal;
 use cluster_proto::state::types::{Digest, Operation, Outcome, Phase, Reason, Wanted};
-use test_kit::{Cluster, example_kernel, guest_spec, image_of};
+use test_kit::{Cluster, create, example_kernel, image_of, new_guest};
 
 use super::{WEB, new_cluster, upload};
 
@@ -30,8 +30,7 @@ fn with_new_guest() -> (Cluster, Digest) {
     assert_eq!(upload(&mut cluster, 1, digest, &bytes), Ok(()));
     cluster.run(Span::millis(500));
     assert_eq!(copies(&cluster, &digest), 1, "no guest needs it yet");
-    let spec = guest_spec("new", digest);
-    let made = cluster.submit(Operation::CreateGuest { spec });
+    let made = cluster.submit(create(new_guest("new", digest)));
     assert_eq!(made, Outcome::Done { number: 1 });
     (cluster, digest)
 }
@@ -107,14 +106,14 @@ fn starts_that_wait_for_different_images_fail_each_in_its_time() {
         board: BoardId(3),
         holds: true,
     });
-    let mut other = guest_spec("other", digest);
-    other.allowed = BoardSet(1);
-    cluster.submit(Operation::CreateGuest { spec: other });
+    let mut other = new_guest("other", digest);
+    other.settings.allowed = BoardSet(1);
+    cluster.submit(create(other));
     cluster.run(Span::millis(7_000));
     for guest in [GuestId(0), GuestId(1)] {
         let state = cluster.agents[0].node().cluster_state();
         let guest = state.guest(guest).expect("known");
-        assert!(guest.failures > 0, "{} has failed", guest.spec.name);
+        assert!(guest.failures > 0, "{} has failed", guest.name);
         let why = (guest.phase == Phase::Unowned).then_some(guest.reason);
         assert!(why.is_none_or(|why| why == Reason::NoImage), "{why:?}");
     }
@@ -132,9 +131,9 @@ fn a_guest_that_waits_comes_before_a_spare_copy() {
     assert_eq!(upload(&mut cluster, 1, small, &bytes), Ok(()));
     cluster.run(Span::millis(500));
     // Where it does not run, the large one is only to be kept.
-    let mut guest = guest_spec("large", large);
-    guest.allowed = BoardSet(0b010);
-    cluster.submit(Operation::CreateGuest { spec: guest });
+    let mut guest = new_guest("large", large);
+    guest.settings.allowed = BoardSet(0b010);
+    cluster.submit(create(guest));
     let fetches = |cluster: &Cluster, digest| {
         let images = |board: usize| cluster.boards[board].images.get(digest);
         [0, 2]
@@ -145,10 +144,10 @@ fn a_guest_that_waits_comes_before_a_spare_copy() {
         fetches(cluster, &large).is_some()
     });
     let board = fetches(&cluster, &large).expect("just seen");
-    let mut guest = guest_spec("small", small);
-    guest.allowed = BoardSet(1 << board);
+    let mut guest = new_guest("small", small);
+    guest.settings.allowed = BoardSet(1 << board);
     let begun = cluster.now;
-    cluster.submit(Operation::CreateGuest { spec: guest });
+    cluster.submit(create(guest));
     cluster.run_until("the small guest", Span::millis(1_000), |cluster| {
         cluster.boards[board].guests.contains_key(&GuestId(2))
     });
@@ -225,9 +224,9 @@ fn a_copy_for_others_makes_room_for_what_a_guest_waits_for() {
     let (first, bytes) = image_of(11, 100_000);
     let (second, more) = image_of(12, 100_000);
     assert_eq!(upload(&mut cluster, 1, first, &bytes), Ok(()));
-    let mut guest = guest_spec("first", first);
-    guest.allowed = BoardSet(0b010);
-    cluster.submit(Operation::CreateGuest { spec: guest });
+    let mut guest = new_guest("first", first);
+    guest.settings.allowed = BoardSet(0b010);
+    cluster.submit(create(guest));
     cluster.run_until("a copy", Span::millis(5_000), |cluster| {
         copies(cluster, &first) == 2
     });

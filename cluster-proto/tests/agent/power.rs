@@ -1,12 +1,12 @@
 //! The order in which guests start and end, and shutdowns of the whole cluster.
 
-use cluster_proto::ids::{BoardId, GuestId, GuestSet, Index, Span};
+use cluster_proto::ids::{BoardSet, GuestId, GuestSet, Index, Span};
 use cluster_proto::limits::{DEPENDENCY_TIMEOUT, HALT_DELAY};
 use cluster_proto::state::events::EventKind;
 use cluster_proto::state::types::{
-    Denied, GuestSpec, Operation, Outcome, PowerOffAction, Protection, ShutdownStage, Wanted,
+    Denied, Operation, Outcome, PowerOffAction, Protection, ShutdownStage, Wanted,
 };
-use test_kit::{Cluster, Migrations, PowerButton, example_kernel, guest_spec};
+use test_kit::{Cluster, Migrations, PowerButton, create, example_kernel, new_guest, revise};
 
 use super::WEB;
 
@@ -43,8 +43,7 @@ fn chain() -> Cluster {
     let mut cluster = Cluster::example();
     cluster.script.power_button = PowerButton::Obeyed;
     for name in ["app", "db"] {
-        let spec = guest_spec(name, example_kernel().0);
-        done(&mut cluster, Operation::CreateGuest { spec });
+        done(&mut cluster, create(new_guest(name, example_kernel().0)));
     }
     done(&mut cluster, start_after(WEB, APP));
     done(&mut cluster, start_after(APP, DB));
@@ -106,10 +105,14 @@ fn a_new_cluster_starts_its_guests_in_order() {
     let state = Box::new(cluster.state().clone());
     for spec in &mut cluster.specs {
         for guest in [APP, DB] {
-            let described = &state.guest(guest).unwrap().spec;
-            spec.initial_state.create_guest(described).unwrap();
+            let name = &state.guest(guest).unwrap().name;
+            spec.initial_state
+                .create_guest(&new_guest(name, example_kernel().0))
+                .unwrap();
         }
-        spec.initial_state.options = state.options.clone();
+        for (id, _, guest) in state.guests() {
+            spec.initial_state.guest_mut(id).unwrap().after = guest.after.clone();
+        }
     }
     (0..3).for_each(|board| cluster.boot(board));
     assert_started_in_order(&mut cluster, Index(0));
@@ -265,6 +268,11 @@ fn the_order_holds_across_a_guest_that_is_stopped() {
     assert_eq!(history(&cluster, since, &kinds), expected.concat());
 }
 
+fn pin_db(cluster: &mut Cluster, board: usize) {
+    let pin = revise(cluster.state(), DB, |it| it.allowed = BoardSet(1 << board));
+    done(cluster, pin);
+}
+
 /// `db` should run, but is allowed only on a board that is off.
 fn with_unplaceable_db() -> Cluster {
     let mut cluster = chain();
@@ -272,11 +280,7 @@ fn with_unplaceable_db() -> Cluster {
         want(&mut cluster, guest, Wanted::Stopped);
     }
     let board = (0..3).find(|it| Some(*it) != cluster.leader()).unwrap();
-    let spec = GuestSpec {
-        allowed: [BoardId(board as u8)].into_iter().collect(),
-        ..cluster.state().guest(DB).unwrap().spec.clone()
-    };
-    done(&mut cluster, Operation::revise(DB, spec, false));
+    pin_db(&mut cluster, board);
     cluster.turn_off(board);
     cluster.run(SECOND);
     want(&mut cluster, DB, Wanted::Running);
@@ -313,11 +317,7 @@ fn a_stopped_or_deleted_dependency_holds_nothing_back() {
 fn a_failover_does_not_wait_for_a_dependency() {
     let mut cluster = chain();
     let lost = cluster.owner(APP).unwrap();
-    let spec = GuestSpec {
-        allowed: [BoardId(lost as u8)].into_iter().collect(),
-        ..cluster.state().guest(DB).unwrap().spec.clone()
-    };
-    done(&mut cluster, Operation::revise(DB, spec, false));
+    pin_db(&mut cluster, lost);
     done(&mut cluster, Operation::Restart { guest: DB });
     cluster.run(SECOND);
     assert_eq!(cluster.owner(DB), Some(lost));

@@ -1,9 +1,9 @@
 //! A guest whose volumes are not on the disks yet waits without an owner, and without failing.
 
-use cluster_proto::ids::{BoardId, Span};
+use cluster_proto::ids::Span;
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::*;
-use test_kit::Cluster;
+use test_kit::{Cluster, add_volume, volume};
 
 use super::{WEB, new_cluster};
 
@@ -23,15 +23,7 @@ fn lacking(kind: VolumeKind, home: u8) -> Cluster {
         board.readiness = Some(Readiness::Missing);
         board.started.clear();
     }
-    let volume = Volume {
-        name: "data".try_into().expect("short"),
-        guest: WEB,
-        kind,
-        board: BoardId(home),
-        size_mib: 0,
-        image: NO_IMAGE,
-    };
-    cluster.submit(Operation::CreateVolume { volume });
+    cluster.submit(add_volume(cluster.state(), WEB, volume("data", kind, home)));
     cluster.submit(want(Wanted::Running));
     cluster
 }

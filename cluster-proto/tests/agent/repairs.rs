@@ -3,7 +3,7 @@
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, BoardSet, Span};
 use cluster_proto::state::types::*;
-use test_kit::{BoardSpec, Cluster, Disk, Resync, board_endpoint};
+use test_kit::{BoardSpec, Cluster, Disk, Resync, add_volume, board_endpoint, volume};
 
 use super::{WEB, new_cluster};
 
@@ -24,15 +24,11 @@ fn lacking_in(mut cluster: Cluster, replace_after_s: u32) -> (Cluster, [usize; 3
         wanted: Wanted::Stopped,
     });
     cluster.run(Span::millis(500));
-    let volume = Volume {
-        name: "data".try_into().expect("short"),
+    cluster.submit(add_volume(
+        cluster.state(),
         guest,
-        kind: VolumeKind::Replicated,
-        board: BoardId(0),
-        size_mib: 0,
-        image: NO_IMAGE,
-    };
-    cluster.submit(Operation::CreateVolume { volume });
+        volume("data", VolumeKind::Replicated, 0),
+    ));
     let rules = ReplicaRules {
         replace_after_s,
         ..ReplicaRules::DEFAULT

@@ -1,14 +1,14 @@
 //! Agents with services and groups: hand-overs, health, timeouts and reports.
 
-use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId, Span};
+use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, Index, ServiceId, Span};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::{BackendReport, GuestReport, ServiceReport};
 use cluster_proto::state::types::{
-    Backends, GroupSpec, GuestSpec, HealthCheck, Manager, Operation, Outcome, Protocol, Service,
-    ServicePort, ServiceSpec, Template, Wanted,
+    Backends, Command, Entry, GroupSpec, HealthCheck, Manager, Operation, Outcome, Protocol,
+    RequestId, Service, ServicePort, ServiceSpec, Wanted,
 };
 use cluster_proto::wire::codec::whole;
-use test_kit::Cluster;
+use test_kit::{Cluster, create, example_kernel, new_guest};
 
 use super::{WEB, linked, new_cluster};
 
@@ -46,12 +46,9 @@ fn started(mut cluster: Cluster) -> Cluster {
 
 fn serving(cluster: Cluster) -> Cluster {
     let mut cluster = started(cluster);
-    let spec = GuestSpec {
-        name: "server".try_into().unwrap(),
-        mac: [2, 0, 0, 0, 0, 1],
-        ..cluster.state().guest(GuestId(0)).unwrap().spec.clone()
-    };
-    done(&mut cluster, Operation::CreateGuest { spec });
+    let mut server = new_guest("server", example_kernel().0);
+    server.definition.nics = [crate::scene::nic(1)].into();
+    done(&mut cluster, create(server));
     let spec = ServiceSpec {
         name: "www".try_into().unwrap(),
         address: ADDRESS,
@@ -94,7 +91,7 @@ fn create_group(cluster: &mut Cluster, size: u8) {
         cluster,
         Operation::CreateGroup {
             spec,
-            template: Template::Copy { guest: GuestId(0) },
+            original: WEB,
         },
     );
     cluster.run_until("members", Span::millis(3_000), |cluster| {
@@ -258,9 +255,18 @@ fn the_members_of_a_first_cluster_state_start_on_different_boards() {
     let mut cluster = new_cluster(&[0, 1, 2]);
     for state in cluster.specs.iter_mut().map(|it| &mut it.initial_state) {
         state.guests[0].guest.as_mut().unwrap().wanted = Wanted::Stopped;
-        state
-            .create_group(&group(3), Template::Adopt { guest: GuestId(0) })
-            .unwrap();
+        let id = RequestId {
+            operator: 1,
+            request: 1,
+        };
+        let operation = Operation::CreateGroup {
+            spec: group(3),
+            original: WEB,
+        };
+        let (term, command) = (state.term, Command::Operate { id, operation });
+        state.apply(Index(1), &Entry { term, command });
+        // A first state has no log behind it.
+        state.index = Index(0);
     }
     // Boards join in another order each time.
     for _ in 0..8 {

@@ -6,13 +6,16 @@ mod shortage;
 use cluster_proto::client::gather;
 use cluster_proto::ids::*;
 use cluster_proto::limits::*;
+use cluster_proto::manifest::{MAX_DISKS, MAX_GUEST_DISKS, Serial};
 use cluster_proto::placement::{Choice, choose, free_mib, make_way};
 use cluster_proto::service::balancing::CheckFailure;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::size::max_encoded_bytes;
 use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::Writer;
-use test_kit::{FullState, Rack, longest_name as name};
+use test_kit::{FullState, Rack, add_volume, create, longest_name as name};
+
+use crate::scene::{nic, stopped_guest};
 
 const POOL: DiskSummary = DiskSummary {
     has_pool: true,
@@ -20,30 +23,26 @@ const POOL: DiskSummary = DiskSummary {
     has_journal: true,
 };
 
-fn spec(number: usize) -> GuestSpec {
-    GuestSpec {
-        wanted: Wanted::Stopped,
-        ..GuestSpec::new(name("guest", number), 64)
-    }
+fn guest(number: usize, memory_mib: u32, priority: u8) -> NewGuest {
+    let mut guest = NewGuest::new(name("guest", number), memory_mib);
+    guest.settings.priority = priority;
+    guest
 }
 
-fn volume(guest: usize, number: usize, board: usize) -> Volume {
-    Volume {
-        name: name("volume", number),
-        guest: GuestId(guest as u16),
-        kind: VolumeKind::Replicated,
-        board: BoardId(board as u8),
-        size_mib: 0,
-        image: NO_IMAGE,
-    }
+fn volume(number: usize, board: usize) -> Volume {
+    Volume::new(
+        name("volume", number),
+        VolumeKind::Replicated,
+        BoardId(board as u8),
+    )
 }
 
 fn create_guest(rack: &mut Rack, number: usize) -> Result<u16, Denied> {
-    rack.submit(Operation::CreateGuest { spec: spec(number) })
+    rack.submit(create(stopped_guest(&name("guest", number), 64)))
 }
 
-fn create_volume(rack: &mut Rack, volume: Volume) -> Result<u16, Denied> {
-    rack.submit(Operation::CreateVolume { volume })
+fn create_volume(rack: &mut Rack, guest: usize, volume: Volume) -> Result<u16, Denied> {
+    rack.submit(add_volume(rack.state(), GuestId(guest as u16), volume))
 }
 
 #[test]
@@ -54,7 +53,7 @@ fn a_replica_beyond_the_reserve_takes_memory() {
     for guest in 0..=RESERVED_REPLICAS {
         assert_eq!(free(&rack), before);
         create_guest(&mut rack, guest).unwrap();
-        create_volume(&mut rack, volume(guest, guest, 0)).unwrap();
+        create_volume(&mut rack, guest, volume(guest, 0)).unwrap();
     }
     assert_eq!(free(&rack), before - REPLICA_MEMORY_MIB);
 }
@@ -85,7 +84,7 @@ fn a_full_cluster_runs_again_after_a_power_cut() {
     for number in 0..=VOLUMES {
         let guest = number * (GUESTS - 1) / (VOLUMES - 1);
         assert_eq!(
-            create_volume(&mut rack, volume(guest, number, guest % BOARDS)).is_ok(),
+            create_volume(&mut rack, guest, volume(number, guest % BOARDS)).is_ok(),
             number < VOLUMES
         );
     }
@@ -128,7 +127,7 @@ fn a_full_cluster_runs_again_after_a_power_cut() {
     assert!(
         rack.machines
             .iter()
-            .all(|it| it.node.cluster_state().volumes == before.volumes)
+            .all(|it| it.node.cluster_state().definitions == before.definitions)
     );
 }
 
@@ -136,11 +135,9 @@ fn a_full_cluster_runs_again_after_a_power_cut() {
 fn a_chain_of_migrations_frees_a_slot_beside_a_guests_replicas() {
     let mut scene = crate::scene::Scene::<40, 1>::without_guests();
     let mut add = |allowed: u64, board: Option<u8>| {
-        let spec = GuestSpec {
-            allowed: BoardSet(allowed),
-            ..GuestSpec::new(name("guest", scene.0.guests().count()), 8)
-        };
-        let guest = GuestId(scene.0.create_guest(&spec).unwrap());
+        let mut new = guest(scene.0.guests().count(), 8, 1);
+        new.settings.allowed = BoardSet(allowed);
+        let guest = GuestId(scene.0.create_guest(&new).unwrap());
         board.inspect(|it| scene.run(guest, BoardId(*it)));
         guest
     };
@@ -148,7 +145,7 @@ fn a_chain_of_migrations_frees_a_slot_beside_a_guests_replicas() {
     for board in [0, 1] {
         (1..BOARD_GUESTS).for_each(|_| _ = add(1 << board, Some(board)));
     }
-    scene.0.create_volume(&volume(waiting.at(), 0, 0)).unwrap();
+    scene.add_volume(waiting, volume(0, 0));
     scene.order(Operation::Force {
         guest: waiting,
         board: BoardId(0),
@@ -159,7 +156,7 @@ fn a_chain_of_migrations_frees_a_slot_beside_a_guests_replicas() {
             (choose(&scene.0, waiting), make_way(&scene.0, BoardSet(0))),
             (Choice::Nowhere, Some((guest, to)))
         );
-        scene.0.guests[guest.at()].guest.as_mut().unwrap().owner = to;
+        scene.0.guest_mut(guest).unwrap().owner = to;
     }
     assert_eq!(
         (choose(&scene.0, waiting), make_way(&scene.0, BoardSet(0))),
@@ -167,120 +164,147 @@ fn a_chain_of_migrations_frees_a_slot_beside_a_guests_replicas() {
     );
 }
 
-/// A guest's extensions, with every list full and every option set.
-fn longest_extensions() -> GuestExtensions {
-    let (board, id) = (BoardId(0), MigrationId(1));
-    let disk = DiskSpec {
-        read_only: false,
-        overlay_mib: Some(2),
-        serial: "s".repeat(20).as_str().try_into().unwrap(),
-    };
-    let rules = cluster_proto::manifest::NicRules {
-        macs: filled([2; 6]),
-        multicast: Some(500),
-        vlan: Some(2),
-        ..Default::default()
-    };
-    let mut extensions = GuestExtensions {
-        devices: Some(DeviceSpec {
-            cards: filled([2; 6]),
-            disks: filled(disk),
-            rules: filled(rules),
-            ..DeviceSpec::PLAIN
-        }),
-        successor: Some(GuestId(0)),
-        limits: Some(CapLimits { least: 1, most: 2 }),
-        strain: Some(Overload {
-            board,
-            busy: 1,
-            waited: 1,
-        }),
-        replicas: Replicas {
-            in_sync: filled(Replica {
-                board,
-                incarnation: Incarnation(1),
-                name: 1,
-            }),
-            sizes: filled(1),
-            declined: filled(Declined {
-                board,
-                why: ReplicaObstacle::NoRoom,
-            }),
-            ..Replicas::NONE
-        },
-        moves: filled(Index(1)),
-        described_home: Some(board),
-        ..GuestExtensions::NONE
-    };
-    extensions.protection.backup = Some(Standby {
-        id,
-        board,
-        tenure: Tenure(1),
-        ready: true,
-    });
-    extensions.protection.lapsed_on = Some(board);
-    extensions
-}
-
 fn filled<T: Clone, const N: usize, L: heapless::LenType>(item: T) -> heapless::Vec<T, N, L> {
     std::iter::repeat_n(item, N).collect()
+}
+
+/// An address with every list full and every option set.
+pub fn longest_address(host: u8) -> NicAddress {
+    NicAddress {
+        address: [10, 7, 0, host],
+        prefix: 24,
+        gateway: Some([10, 7, 0, 254]),
+        dns: filled([10, 7, 0, 253]),
+    }
+}
+
+/// A valid guest with so many disks, every other list full, and every option set. Its NICs are in a VLAN of its own.
+pub fn longest_guest(number: usize, disks: usize) -> NewGuest {
+    let rules = NicRules {
+        macs: filled([2; 6]),
+        multicast: Some(500),
+        vlan: Some(2 + number as u16),
+        ..Default::default()
+    };
+    let nic = |host| Nic {
+        rules: rules.clone(),
+        address: Some(longest_address(host)),
+        ..nic(host)
+    };
+    let disk = |at| Volume {
+        kind: VolumeKind::Ephemeral,
+        overlay_mib: Some(2),
+        serial: "s".repeat(Serial::MAX_BYTES).as_str().try_into().unwrap(),
+        options: VolumeOptions {
+            template: (at < MAX_DISKS).then(|| name("template", 0)),
+            ..Default::default()
+        },
+        ..volume(at, 0)
+    };
+    let mut new = guest(number, 64, 1);
+    let path = "/".repeat(CHECK_PATH_BYTES).as_str().try_into().unwrap();
+    new.policy.check = Some(GuestCheck::new(CheckProbe::Http { port: 80, path }));
+    let definition = &mut new.definition;
+    definition.command_line = "c"
+        .repeat(definition.command_line.capacity())
+        .as_str()
+        .try_into()
+        .unwrap();
+    definition.described_home = Some(BoardId(0));
+    definition.nics = (1..).map(nic).take(definition.nics.capacity()).collect();
+    definition.volumes = (0..disks).map(disk).collect();
+    new
+}
+
+/// Fills every list of a guest's record, and sets every option.
+fn lengthen(guest: &mut Guest) {
+    let (board, id, tenure) = (BoardId(0), MigrationId(1), Tenure(1));
+    // A real pending change takes the slot of another guest's definition, which leaves the state shorter.
+    guest.pending = Some(PendingChange {
+        definition: guest.definition,
+        replicas: Some(ReplicaPlan {
+            boards: BoardSet(1),
+            first: board,
+            rules: ReplicaRules::DEFAULT,
+        }),
+        provided_on: Some(BoardSet(1)),
+    });
+    guest.after = (0..DEPENDENCIES as u8).collect();
+    guest.limits = Some(CapLimits { least: 1, most: 2 });
+    guest.origin = Origin::Arrived { id };
+    guest.shutdown = Some(Shutdown {
+        id: Index(1),
+        then: PowerOffAction::Stop,
+        mode: ShutdownMode::Force,
+        timeout_s: 1,
+        reason: Reason::Operator,
+    });
+    let failure = CheckFailure::Status { code: 503 };
+    guest.check.verdict = CheckVerdict::Failing { failure };
+    guest.moving = Some(Migration {
+        id,
+        to: board,
+        tenure,
+        reason: Reason::None,
+        downtime: Some(9),
+    });
+    guest.moves = filled(Index(1));
+    guest.strain = Some(Overload {
+        board,
+        busy: 1,
+        waited: 1,
+    });
+    guest.protection.backup = Some(Standby {
+        id,
+        board,
+        tenure,
+        ready: true,
+    });
+    guest.protection.lapsed_on = Some(board);
+    guest.replicas = Replicas {
+        in_sync: filled(Replica {
+            board,
+            incarnation: Incarnation(1),
+            name: 1,
+        }),
+        sizes: filled(1),
+        declined: filled(Declined {
+            board,
+            why: ReplicaObstacle::NoRoom,
+        }),
+        ..Replicas::NONE
+    };
+    guest.keeping.keeper = Some(board);
 }
 
 #[test]
 fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
     let mut state = Box::<FullState>::default();
-
-    let address = NicAddress {
-        address: [10, 7, 0, 1],
-        prefix: 24,
-        gateway: Some([10, 7, 0, 254]),
-        dns: filled([10, 7, 0, 253]),
-    };
+    // Each guest has all the disks that may have a template, and the first ones have as many as a guest can.
+    let mut spare = VOLUMES - GUESTS * MAX_DISKS;
     for at in 0..GUESTS {
-        let command_line = "c".repeat(1_024).as_str().try_into().unwrap();
+        let further = spare.min(MAX_GUEST_DISKS - MAX_DISKS);
+        spare -= further;
         state
-            .create_guest(&GuestSpec {
-                command_line,
-                ..spec(at)
-            })
+            .create_guest(&longest_guest(at, MAX_DISKS + further))
             .unwrap();
-        let (guest, id) = (state.guests[at].guest.as_mut().unwrap(), MigrationId(1));
-        guest.origin = Origin::Arrived { id };
-        guest.moving = Some(Migration {
-            id,
-            to: BoardId(0),
-            tenure: Tenure(1),
-            reason: Reason::None,
-            downtime: Some(9),
-        });
-        state.extensions[at] = longest_extensions();
-        let path = "/".repeat(CHECK_PATH_BYTES).as_str().try_into().unwrap();
-        state.policies[at].check = Some(GuestCheck::new(CheckProbe::Http { port: 80, path }));
-        let failure = CheckFailure::Status { code: 503 };
-        state.checks[at].verdict = CheckVerdict::Failing { failure };
-        state.options[at].addresses = filled(Some(address.clone()));
-        state.options[at].volumes = filled(VolumeOptions {
-            is_single_copy_chosen: false,
-            template: Some(name("template", 0)),
-            ..Default::default()
-        });
-        state.options[at].volumes[cluster_proto::manifest::MAX_DISKS..]
-            .fill(VolumeOptions::default());
-        state.options[at].after = (0..DEPENDENCIES as u8).collect();
-        state.options[at].shutdown = Some(Shutdown {
-            id: Index(1),
-            then: PowerOffAction::Stop,
-            mode: ShutdownMode::Force,
-            timeout_s: 1,
-            reason: Reason::Operator,
-        });
     }
-    (0..VOLUMES).for_each(|at| state.volumes[at] = Some(volume(at % GUESTS, at, 0)));
+    assert_eq!(state.volumes().count(), VOLUMES);
+    state
+        .guests
+        .iter_mut()
+        .flat_map(|it| &mut it.guest)
+        .for_each(lengthen);
     let bytes = read_back(&state) - read_back(&Box::default());
     let bound = max_encoded_bytes(GUESTS, VOLUMES) - max_encoded_bytes(0, 0);
     assert!(bytes <= bound, "{bytes} bytes exceed {bound}");
 
     (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));
+    state.staged = filled(DraftPart {
+        draft: 1,
+        number: 0,
+        bytes: filled(1),
+    });
     state.placements.floor = 1;
     state.placements.moves.fill(4);
     state.placements.records = filled(SitePlacement {
@@ -304,11 +328,5 @@ fn read_back(state: &FullState) -> usize {
         bytes += to.used();
     }
     assert!(*copy == *state);
-    assert!(
-        GuestSet::ALL
-            .iter()
-            .all(|it| copy.volumes_of(it).eq(state.volumes_of(it))),
-        "with and without the index"
-    );
     bytes
 }

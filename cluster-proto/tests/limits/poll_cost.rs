@@ -23,12 +23,10 @@ const GUEST_MIB: u32 = 260;
 fn overload_the_leader() {
     let mut rack = Rack::new(&[POOL; BOARDS]);
     for number in 0..GUESTS {
-        let spec = GuestSpec {
-            // Guests of a higher priority preempt others.
-            priority: 100 + u8::from(number % 16 == 0),
-            ..GuestSpec::new(name("guest", number), GUEST_MIB)
-        };
-        rack.submit(Operation::CreateGuest { spec }).unwrap();
+        // Guests of a higher priority preempt others.
+        let priority = 100 + u8::from(number % 16 == 0);
+        rack.submit(create(guest(number, GUEST_MIB, priority)))
+            .unwrap();
     }
     let running = |state: &FullState| {
         let guests = state.guests();

@@ -7,14 +7,6 @@ const GUESTS_PER_BOARD: usize = 14;
 /// A board has memory for [`GUESTS_PER_BOARD`] such guests, and for a small one beside them.
 const GUEST_MIB: u32 = 280;
 
-fn create(rack: &mut Rack, number: usize, memory_mib: u32, priority: u8) {
-    let spec = GuestSpec {
-        priority,
-        ..GuestSpec::new(name("guest", number), memory_mib)
-    };
-    rack.submit(Operation::CreateGuest { spec }).unwrap();
-}
-
 fn in_phase(state: &FullState, phase: Phase) -> Vec<GuestId> {
     let guests = state.guests().filter(|it| it.2.phase == phase);
     guests.map(|it| it.0).collect()
@@ -34,7 +26,7 @@ fn a_long_queue_of_waiting_guests_keeps_its_order() {
     let mut rack = Rack::new(&[POOL; BOARDS]);
     let count = BOARDS * GUESTS_PER_BOARD;
     for number in 0..count {
-        create(&mut rack, number, GUEST_MIB, 100);
+        rack.submit(create(guest(number, GUEST_MIB, 100))).unwrap();
     }
     run_until_full(&mut rack, 0);
     let mut lost = rack.machines.split_off(SURVIVORS);
@@ -43,7 +35,7 @@ fn a_long_queue_of_waiting_guests_keeps_its_order() {
     assert_eq!(queue.len(), 56);
 
     // The last in the queue does not have to wait for the leader's periodic polls.
-    create(&mut rack, count, 16, 0);
+    rack.submit(create(guest(count, 16, 0))).unwrap();
     let created_at = rack.now;
     run_until_full(&mut rack, 1);
     assert!(rack.now.since(created_at) < HEARTBEAT);
@@ -81,7 +73,8 @@ fn no_guest_is_preempted_for_room_that_an_earlier_one_will_take() {
     ];
     let guests = kinds.iter().flat_map(|it| std::iter::repeat_n(it, it.0));
     for (number, &(_, memory_mib, priority)) in guests.enumerate() {
-        create(&mut rack, number, memory_mib, priority);
+        rack.submit(create(guest(number, memory_mib, priority)))
+            .unwrap();
     }
     let board = rack.state().guest(victim).unwrap().owner;
     let epoch = rack.state().epoch(victim);

@@ -1,37 +1,24 @@
 //! An address has one user in each VLAN.
 
-use cluster_proto::manifest::NicRules;
-
 use super::*;
 
-fn set(guest: GuestId, host: u8, replaces: Option<GuestId>) -> Operation {
-    Operation::SetAddresses {
-        guest,
-        addresses: [Some(address(host))].into(),
-        replaces,
-    }
+fn set(cluster: &Cluster, guest: GuestId, host: u8) -> Operation {
+    redefine(&cluster.0, guest, |it| {
+        it.nics[0].address = Some(address(host))
+    })
 }
 
 #[test]
 fn guests_services_and_ranges_clash_only_within_a_vlan() {
     let mut cluster = Cluster::with_group(group(1, 5), 64);
     let [db, other, tagged] = ["db", "other", "tagged"].map(|name| cluster.stopped(name, 64));
-    let device_spec = DeviceSpec {
-        rules: [NicRules {
-            vlan: Some(20),
-            ..NicRules::default()
-        }]
-        .into(),
-        ..DeviceSpec::PLAIN
-    };
-    cluster.done(Operation::Equip {
-        guest: tagged,
-        devices: device_spec,
-    });
-    cluster.done(set(db, 30, None));
+    cluster.done(redefine(&cluster.0, tagged, |it| {
+        it.nics[0].rules.vlan = Some(20)
+    }));
+    cluster.done(set(&cluster, db, 30));
     for host in [21, 25, 50, 30] {
-        cluster.refuses(set(other, host, None), Denied::AddressTaken);
-        cluster.done(set(tagged, host, None));
+        cluster.refuses(set(&cluster, other, host), Denied::AddressTaken);
+        cluster.done(set(&cluster, tagged, host));
     }
     for (host, vlan) in [(25, None), (30, None), (30, Some(20))] {
         let spec = ServiceSpec {
@@ -43,7 +30,7 @@ fn guests_services_and_ranges_clash_only_within_a_vlan() {
     let wider = Operation::UpdateGroup {
         group: WEB,
         spec: group(1, 10),
-        template: None,
+        original: None,
     };
     cluster.refuses(wider, Denied::AddressTaken);
     let id = cluster.serve(ServiceSpec {
@@ -118,10 +105,8 @@ fn values_out_of_range_are_refused() {
     }
     let guest = cluster.stopped("db", 64);
     for host in [0, 254, 255] {
-        cluster.refuses(set(guest, host, None), Denied::Invalid);
+        cluster.refuses(set(&cluster, guest, host), Denied::Invalid);
     }
-    let without_nic = cluster.add("plain");
-    cluster.refuses(set(without_nic, 30, None), Denied::Invalid);
     for spec in [
         group(3, 2),
         group(1, 240),
@@ -134,7 +119,7 @@ fn values_out_of_range_are_refused() {
         cluster.refuses(
             Operation::CreateGroup {
                 spec,
-                template: Template::Copy { guest },
+                original: guest,
             },
             Denied::Invalid,
         );
@@ -142,33 +127,39 @@ fn values_out_of_range_are_refused() {
 }
 
 #[test]
-fn a_successor_brings_its_addresses_and_inherits_services_and_manager() {
+fn a_change_brings_its_addresses_and_keeps_services_and_manager() {
     let mut cluster = Cluster::without_guests();
-    let [guest, by] = ["db", "db-next"].map(|name| cluster.stopped(name, 64));
-    cluster.done(set(guest, 30, None));
+    let [guest, other] = ["db", "other"].map(|name| cluster.stopped(name, 64));
+    cluster.done(set(&cluster, guest, 30));
     cluster.done(Operation::SetManager {
         guest,
         manager: Manager::Api,
     });
-    cluster.done(Operation::PreferApart { guest, set: 2 });
+    cluster.done(revise(&cluster.0, guest, |it| {
+        (it.prefer_apart, it.wanted) = (2, Wanted::Running)
+    }));
+    cluster.run(guest, BOARDS[0]);
     cluster.serve(service("www", 50, &[guest]));
-    cluster.done(set(by, 30, Some(guest)));
-    cluster.done(set(by, 31, Some(guest)));
-    cluster.done(Operation::Replace {
-        guest,
-        by,
-        now: true,
-    });
+    cluster.done(set(&cluster, guest, 30));
+    cluster.done(set(&cluster, guest, 31));
+    for host in [30, 31] {
+        cluster.refuses(set(&cluster, other, host), Denied::AddressTaken);
+    }
+    cluster.stop(guest);
     assert_eq!(cluster.0.nic_address(guest, 0), Some(&address(31)));
     assert_eq!(
         (cluster.0.manager(guest), cluster.0.prefer_apart(guest)),
         (Manager::Api, 2)
     );
     assert_eq!(cluster.0.backends(WWW), GuestSet::of(guest));
-    assert_eq!(cluster.0.options[by.at()], GuestOptions::NONE);
+    cluster.done(set(&cluster, other, 30));
 
     cluster.done(Operation::DeleteGuest { guest });
     assert_eq!(cluster.stopped("stranger", 64), guest, "the slot is reused");
-    assert_eq!(cluster.0.options[guest.at()], GuestOptions::NONE);
+    assert_eq!(cluster.0.nic_address(guest, 0), None);
+    assert_eq!(
+        (cluster.0.manager(guest), cluster.0.prefer_apart(guest)),
+        (Manager::File, 0)
+    );
     assert!(cluster.0.backends(WWW).is_empty());
 }

@@ -156,7 +156,7 @@ fn no_member_restarts_while_most_fail() {
 #[test]
 fn a_guest_with_firmware_is_shut_down_first() {
     let (mut cluster, app) = checked_guest();
-    cluster.0.options[app.at()].machine = MachineOptions::uefi([1; 16]);
+    cluster.0.definition_mut(app).unwrap().machine = MachineOptions::uefi([1; 16]);
     cluster.check(app, PASSED);
     assert_eq!(cluster.fail(app), None);
     cluster.check(app, PASSED);
@@ -205,7 +205,7 @@ fn a_member_that_waits_for_its_fenced_board_does_not_hold_up_the_others() {
 #[test]
 fn a_guest_whose_kernel_answers_gets_the_full_time_to_shut_down() {
     let (mut cluster, app) = checked_guest();
-    cluster.0.options[app.at()].machine = MachineOptions::uefi([1; 16]);
+    cluster.0.definition_mut(app).unwrap().machine = MachineOptions::uefi([1; 16]);
     let failure = CheckFailure::Refused {};
     for report in [
         PASSED,

@@ -2,47 +2,46 @@
 
 use std::collections::BTreeSet;
 
-use cluster_proto::guest_from_state::guest_definition;
+use cluster_proto::guest_from_state::manifest_guest;
 
 use super::*;
 
-fn disk(guest: GuestId, name: &str, kind: VolumeKind) -> Operation {
-    let volume = Volume {
-        name: name.try_into().unwrap(),
-        guest,
-        kind,
-        board: BOARDS[0],
+fn disk(name: &str, kind: VolumeKind) -> Volume {
+    Volume {
         size_mib: 2,
         image: [7; 32],
-    };
-    Operation::CreateVolume { volume }
+        ..volume(name, kind, 0)
+    }
 }
 
 #[test]
 fn members_are_copies_with_their_own_names_and_addresses() {
     let mut cluster = Cluster::without_guests();
-    let guest = cluster.stopped("web-2", 64);
-    cluster.done(Operation::Equip {
-        guest,
-        devices: DeviceSpec {
-            cards: [[2, 0, 0, 0, 0, 2]].into(),
-            ..DeviceSpec::PLAIN
-        },
-    });
-    for name in ["root", "cache"] {
-        cluster.done(disk(guest, name, VolumeKind::Ephemeral));
-    }
+    let mut original = connected("web-2", 64);
+    original.definition.nics.extend([nic(2)]);
+    original.definition.volumes = ["root", "cache"]
+        .map(|name| disk(name, VolumeKind::Ephemeral))
+        .into();
+    let guest = cluster.create(original);
     cluster.done(Operation::CreateGroup {
         spec: group(3, 3),
-        template: Template::Copy { guest },
+        original: guest,
     });
     assert_eq!(
         cluster.names(cluster.web().members),
         ["web-1", "web-3", "web-4"]
     );
-    let disks = |id| guest_definition(&cluster.0, id).unwrap().guest.disks;
+    let disks = |id| {
+        manifest_guest(&cluster.0, id, cluster.0.definition(id))
+            .unwrap()
+            .guest
+            .disks
+    };
     for (member, host) in cluster.web().members.iter().zip([21, 23, 22]) {
-        assert_eq!(cluster.0.nic_addresses(member), [Some(address(host))]);
+        assert_eq!(
+            [0, 1].map(|nic| cluster.0.nic_address(member, nic)),
+            [Some(&address(host)), None]
+        );
         assert_eq!(cluster.0.manager(member), Manager::Group);
         assert_eq!(disks(member), disks(guest));
     }
@@ -65,17 +64,11 @@ fn a_template_never_runs_and_no_guest_of_a_group_holds_data() {
             spec: service("api", 51, &[cluster.named("web-1")]),
         },
         Operation::DeleteGuest { guest },
-        Operation::revise(guest, GuestSpec::new("x".try_into().unwrap(), 64), false),
-        Operation::Replace {
-            guest: other,
-            by: guest,
-            now: true,
-        },
-        Operation::Replace {
-            guest: cluster.named("web-1"),
-            by: other,
-            now: true,
-        },
+        revise(&cluster.0, guest, |it| it.wanted = Wanted::Running),
+        redefine(&cluster.0, guest, |it| {
+            it.volumes = [disk("data", VolumeKind::Local)].into()
+        }),
+        redefine(&cluster.0, cluster.named("web-1"), |it| it.memory_mib = 128),
         Operation::SetManager {
             guest,
             manager: Manager::File,
@@ -83,14 +76,12 @@ fn a_template_never_runs_and_no_guest_of_a_group_holds_data() {
     ] {
         cluster.refuses(operation, Denied::Invalid);
     }
-    cluster.refuses(disk(guest, "data", VolumeKind::Local), Denied::LocalVolume);
-    cluster.done(disk(other, "data", VolumeKind::Local));
-    let template = Some(Template::Copy { guest: other });
+    cluster.add_volume(other, disk("data", VolumeKind::Local));
     cluster.refuses(
         Operation::UpdateGroup {
             group: WEB,
             spec: group(1, 1),
-            template,
+            original: Some(other),
         },
         Denied::LocalVolume,
     );
@@ -126,14 +117,22 @@ fn a_surplus_member_drains_before_it_stops() {
 fn a_stopped_member_stays_stopped_and_a_deleted_one_is_made_again() {
     let mut cluster = Cluster::with_group(group(2, 2), 64);
     let guest = cluster.named("web-1");
-    let spec = cluster.0.guest(guest).unwrap().spec.clone();
+    let described = |it: &Cluster| {
+        let member = it.0.guest(guest).unwrap();
+        (
+            member.name.clone(),
+            member.settings,
+            it.0.definition(guest).clone(),
+        )
+    };
+    let before = described(&cluster);
     cluster.stop(guest);
     cluster.settle();
     assert_eq!(cluster.names(cluster.www().healthy), ["web-2"]);
     cluster.done(Operation::DeleteGuest { guest });
     cluster.settle();
     assert_eq!(cluster.names(cluster.www().healthy), ["web-1", "web-2"]);
-    assert_eq!(cluster.0.guest(guest).unwrap().spec, spec);
+    assert_eq!(described(&cluster), before);
 }
 
 #[test]

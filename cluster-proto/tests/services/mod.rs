@@ -15,6 +15,9 @@ mod volumes;
 use cluster_proto::ids::*;
 use cluster_proto::placement::{Choice, choose};
 use cluster_proto::state::types::*;
+use test_kit::{commit, create, redefine, revise, volume};
+
+use crate::scene::{nic, stopped_guest};
 
 type Cluster = crate::scene::Scene<16, 16>;
 
@@ -68,17 +71,37 @@ fn group(size: u8, count: u8) -> GroupSpec {
     }
 }
 
+/// A stopped guest with one NIC.
+fn connected(name: &str, memory_mib: u32) -> NewGuest {
+    let mut guest = stopped_guest(name, memory_mib);
+    guest.definition.nics = [nic(1)].into();
+    guest
+}
+
+fn template(memory_mib: u32) -> NewGuest {
+    connected("template", memory_mib)
+}
+
 impl Cluster {
     /// Three boards of 1,024 MiB, with a group whose members are healthy back ends of `www`.
     fn with_group(spec: GroupSpec, memory_mib: u32) -> Self {
+        let mut cluster = Self::with_new_group(spec, template(memory_mib));
+        cluster.settle();
+        cluster
+    }
+
+    /// The same before any member has started.
+    fn with_new_group(spec: GroupSpec, template: NewGuest) -> Self {
         let mut cluster = Self::without_guests();
-        let template = cluster.template(memory_mib);
-        cluster.done(Operation::CreateGroup { spec, template });
+        cluster.done(commit(&Draft::Group {
+            group: None,
+            spec,
+            template,
+        }));
         cluster.serve(ServiceSpec {
             backends: Backends::Group { group: WEB },
             ..service("www", 50, &[])
         });
-        cluster.settle();
         cluster
     }
 
@@ -111,14 +134,13 @@ impl Cluster {
         self.apply(Command::Service { change });
     }
 
+    fn create(&mut self, guest: NewGuest) -> GuestId {
+        GuestId(self.done(create(guest)))
+    }
+
     /// Adds a stopped guest with one NIC.
     fn stopped(&mut self, name: &str, memory_mib: u32) -> GuestId {
-        let spec = GuestSpec {
-            wanted: Wanted::Stopped,
-            mac: [2, 0, 0, 0, 0, 1],
-            ..GuestSpec::new(name.try_into().unwrap(), memory_mib)
-        };
-        GuestId(self.done(Operation::CreateGuest { spec }))
+        self.create(connected(name, memory_mib))
     }
 
     fn running(&mut self, name: &str, memory_mib: u32, board: BoardId) -> GuestId {
@@ -157,17 +179,18 @@ impl Cluster {
         });
     }
 
-    fn template(&mut self, memory_mib: u32) -> Template {
-        Template::Adopt {
-            guest: self.stopped("template", memory_mib),
-        }
-    }
-
-    fn update(&mut self, spec: GroupSpec, template: Option<Template>) {
-        self.done(Operation::UpdateGroup {
-            group: WEB,
-            spec,
-            template,
+    fn update(&mut self, spec: GroupSpec, template: Option<NewGuest>) {
+        self.done(match template {
+            Some(template) => commit(&Draft::Group {
+                group: Some(WEB),
+                spec,
+                template,
+            }),
+            None => Operation::UpdateGroup {
+                group: WEB,
+                spec,
+                original: None,
+            },
         });
     }
 
@@ -194,13 +217,13 @@ impl Cluster {
     }
 
     fn named(&self, name: &str) -> GuestId {
-        self.0.guests().find(|it| it.2.spec.name == name).unwrap().0
+        self.0.guests().find(|it| it.2.name == name).unwrap().0
     }
 
     fn names(&self, guests: GuestSet) -> Vec<&str> {
         let mut names: Vec<_> = guests
             .iter()
-            .map(|it| self.0.guest(it).unwrap().spec.name.as_str())
+            .map(|it| self.0.guest(it).unwrap().name.as_str())
             .collect();
         names.sort_unstable();
         names

@@ -25,19 +25,18 @@ fn grant(guest: GuestId) -> Operation {
 fn a_policy_restarts_nothing_and_stays_until_its_guest_is_deleted() {
     let mut cluster = Cluster::without_guests();
     let guest = cluster.running("db", 64, BOARDS[0]);
-    let before = cluster.0.guests.clone();
+    let mut expected = cluster.0.guests.clone();
     cluster.done(set(guest, POLICY));
-    assert_eq!(cluster.0.guests, before);
-    let by = cluster.stopped("next", 128);
-    cluster.done(Operation::Replace {
-        guest,
-        by,
-        now: false,
-    });
+    expected[guest.at()].guest.as_mut().unwrap().policy = POLICY;
+    assert_eq!(cluster.0.guests, expected);
+    cluster.redefine(guest, |it| it.memory_mib = 128);
     cluster.stop(guest);
     assert_eq!(
-        (cluster.0.guest(by), cluster.0.guest_policy(guest)),
-        (None, &POLICY)
+        (
+            cluster.0.definition(guest).memory_mib,
+            cluster.0.guest_policy(guest)
+        ),
+        (128, &POLICY)
     );
     cluster.done(Operation::DeleteGuest { guest });
     assert_eq!(cluster.stopped("other", 64), guest);
@@ -171,31 +170,17 @@ fn the_grant_follows_its_guest_and_never_passes_to_another_in_its_slot() {
     let guest = cluster.running("server", 64, BOARDS[0]);
     cluster.refuses(grant(GuestId(999)), Denied::Unknown);
     cluster.done(grant(guest));
-    let by = cluster.stopped("next", 128);
-    let replace = Operation::Replace {
-        guest,
-        by,
-        now: false,
-    };
-    cluster.done(replace.clone());
-    cluster.refuses(grant(by), Denied::Invalid);
+    cluster.redefine(guest, |it| it.memory_mib = 128);
     cluster.stop(guest);
-    let mut spec = cluster.0.guest(guest).unwrap().spec.clone();
-    spec.name = "renamed".try_into().unwrap();
-    cluster.done(Operation::revise(guest, spec, false));
+    cluster.rename(guest, "renamed");
     assert_eq!(
-        (cluster.0.guest(by), cluster.0.granted_guest),
-        (None, Some(guest))
+        cluster.0.definition(cluster.named("renamed")).memory_mib,
+        128
     );
+    assert_eq!(cluster.0.granted_guest, Some(guest));
     cluster.done(Operation::DeleteGuest { guest });
     assert_eq!(
         (cluster.stopped("other", 64), cluster.0.granted_guest),
         (guest, None)
     );
-
-    // A guest also vacates its slot when it replaces another.
-    assert_eq!(cluster.stopped("next", 128), by);
-    cluster.done(grant(by));
-    cluster.done(replace);
-    assert_eq!((cluster.0.guest(by), cluster.0.granted_guest), (None, None));
 }

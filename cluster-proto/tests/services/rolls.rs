@@ -6,8 +6,7 @@ use super::*;
 
 /// Gives the group a template with that much memory, and replaces the members.
 fn roll_to(cluster: &mut Cluster, memory_mib: u32) {
-    let template = cluster.template(memory_mib);
-    cluster.update(cluster.web().spec.clone(), Some(template));
+    cluster.update(cluster.web().spec.clone(), Some(template(memory_mib)));
     cluster.done(Operation::RollGroup {
         group: WEB,
         all: false,
@@ -17,7 +16,7 @@ fn roll_to(cluster: &mut Cluster, memory_mib: u32) {
 fn memory_of_ready(cluster: &Cluster) -> Vec<u32> {
     let ready = cluster.0.ready_members(WEB).iter();
     ready
-        .map(|it| cluster.0.guest(it).unwrap().spec.memory_mib)
+        .map(|it| cluster.0.definition(it).memory_mib)
         .collect()
 }
 
@@ -59,12 +58,10 @@ fn a_template_that_fits_nowhere_costs_no_member() {
 #[test]
 fn a_template_that_fits_replaces_members_that_do_not() {
     let mut cluster = Cluster::with_group(group(1, 9), 64);
-    let too_large = cluster.template(2_000);
-    cluster.update(group(2, 9), Some(too_large));
+    cluster.update(group(2, 9), Some(template(2_000)));
     cluster.settle();
     assert_eq!(cluster.0.group_obstacle(WEB), Some(GroupObstacle::NoRoom));
-    let corrected = cluster.template(128);
-    cluster.update(group(2, 9), Some(corrected));
+    cluster.update(group(2, 9), Some(template(128)));
     cluster.settle();
     assert_eq!(cluster.0.group_obstacle(WEB), None);
     assert_eq!(memory_of_ready(&cluster).iter().sum::<u32>(), 64 + 128);
@@ -101,8 +98,7 @@ fn a_new_template_without_a_roll_affects_only_new_members() {
         cluster.web().outdated.is_empty(),
         "its address is still in the range"
     );
-    let template = cluster.template(128);
-    cluster.update(group(2, 9), Some(template));
+    cluster.update(group(2, 9), Some(template(128)));
     cluster.settle();
     assert_eq!(memory_of_ready(&cluster).iter().sum::<u32>(), 64 + 128);
     assert_eq!(cluster.names(cluster.web().outdated), ["web-1"]);

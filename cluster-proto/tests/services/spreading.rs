@@ -16,7 +16,7 @@ fn guests_that_prefer_to_be_apart_share_a_board_only_while_they_must() {
     cluster.fence(BOARDS[2]);
     assert_eq!(choose(&cluster.0, GUEST), Choice::Board(BOARDS[0]));
     for guest in pair {
-        cluster.done(Operation::PreferApart { guest, set: 1 });
+        cluster.done(revise(&cluster.0, guest, |it| it.prefer_apart = 1));
     }
     assert_eq!(choose(&cluster.0, GUEST), Choice::Board(BOARDS[1]));
 

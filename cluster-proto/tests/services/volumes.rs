@@ -2,48 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use cluster_proto::guest_from_manifest::default_device_spec;
-
 use super::*;
 
-impl Cluster {
-    /// A stopped guest with the volume `root`, made from `template`.
-    fn model(&mut self, kind: VolumeKind, template: &str) -> GuestId {
-        let guest = self.stopped("model", 64);
-        let volume = Volume {
-            name: "root".try_into().unwrap(),
-            guest,
-            kind,
-            board: BOARDS[0],
-            size_mib: 0,
-            image: NO_IMAGE,
-        };
-        self.done(Operation::CreateVolume { volume });
-        let options = [VolumeOptions {
-            is_single_copy_chosen: false,
-            is_thin: true,
-            template: template.try_into().ok(),
-            size_mib: 0,
-        }]
-        .into();
-        self.done(Operation::SetVolumeOptions { guest, options });
-        guest
-    }
+/// A stopped guest with the volume `root`, made from `template`.
+fn model(kind: VolumeKind, template: &str) -> NewGuest {
+    let mut root = volume("root", kind, 0);
+    (root.options.is_thin, root.options.template) = (true, template.try_into().ok());
+    let mut guest = connected("model", 64);
+    guest.definition.volumes = [root].into();
+    guest
+}
 
+impl Cluster {
     fn with_volumes(kind: VolumeKind) -> Self {
-        let mut cluster = Self::without_guests();
-        let template = Template::Adopt {
-            guest: cluster.model(kind, "debian"),
-        };
-        cluster.done(Operation::CreateGroup {
-            spec: group(3, 9),
-            template,
-        });
-        cluster.serve(ServiceSpec {
-            backends: Backends::Group { group: WEB },
-            ..service("www", 50, &[])
-        });
-        cluster
+        Self::with_new_group(group(3, 9), model(kind, "debian"))
     }
 
     fn member_volumes(&self) -> Vec<Volume> {
@@ -76,7 +48,7 @@ fn members_get_volumes_of_their_own_on_different_boards() {
             );
             assert_eq!(volume.kind, kind);
             assert_eq!(cluster.0.owned_by(board).count(), 1);
-            assert!(cluster.0.is_thin(volume) && !cluster.0.is_new_member(volume.guest));
+            assert!(volume.options.is_thin && !cluster.0.is_new_member(volume.guest));
             assert_eq!(cluster.0.replica_count(board), replicas);
         }
         assert_eq!(cluster.0.template_users("debian").len(), 4);
@@ -116,11 +88,7 @@ fn only_the_removal_by_its_group_discards_a_members_volumes() {
     );
 
     let guest = cluster.stopped("heir", 64);
-    let volume = Volume {
-        guest,
-        ..volumes[2].clone()
-    };
-    cluster.done(Operation::CreateVolume { volume });
+    cluster.add_volume(guest, volumes[2].clone());
     cluster.done(Operation::DeleteGuest { guest });
     assert!(!cluster.0.is_discarded(&volumes[2].name));
 }
@@ -130,8 +98,12 @@ fn a_roll_gives_new_members_clones_of_the_new_template() {
     let mut cluster = Cluster::with_volumes(VolumeKind::Replicated);
     cluster.settle();
     let old = cluster.member_volumes();
-    let guest = cluster.model(VolumeKind::Replicated, "trixie");
-    cluster.update(group(3, 9), Some(Template::Copy { guest }));
+    let guest = cluster.create(model(VolumeKind::Replicated, "trixie"));
+    cluster.done(Operation::UpdateGroup {
+        group: WEB,
+        spec: group(3, 9),
+        original: Some(guest),
+    });
     assert_eq!(cluster.member_volumes(), old);
     cluster.done(Operation::RollGroup {
         group: WEB,
@@ -171,7 +143,7 @@ fn members_that_have_not_started_leave_boards_without_a_pool() {
 #[test]
 fn replicas_can_be_placed_until_a_copy_counts() {
     let mut cluster = Cluster::without_guests();
-    let guest = cluster.model(VolumeKind::Replicated, "debian");
+    let guest = cluster.create(model(VolumeKind::Replicated, "debian"));
     let place = |bits| Operation::PlaceReplicas {
         guest,
         boards: BoardSet(bits),
@@ -185,9 +157,9 @@ fn replicas_can_be_placed_until_a_copy_counts() {
         (set.boards, set.generation, set.in_sync.len()),
         (BoardSet(0b101), 0, 0)
     );
-    cluster.0.extensions[guest.at()].replicas.generation = 1;
+    cluster.0.guest_mut(guest).unwrap().replicas.generation = 1;
     cluster.refuses(place(0b011), Denied::InUse);
-    cluster.0.extensions[guest.at()].replicas.generation = 0;
+    cluster.0.guest_mut(guest).unwrap().replicas.generation = 0;
     cluster.done(Operation::Force {
         guest,
         board: BOARDS[2],
@@ -197,24 +169,18 @@ fn replicas_can_be_placed_until_a_copy_counts() {
 
 #[test]
 fn members_with_firmware_get_their_own_uuids_and_variables() {
-    let mut cluster = Cluster::without_guests();
-    let guest = cluster.model(VolumeKind::Replicated, "debian");
-    cluster.0.options[usize::from(guest.0)].machine = MachineOptions::uefi([1; 16]);
-    let volume = Volume {
-        name: "vars".try_into().unwrap(),
-        ..cluster.0.volumes_of(guest).next().unwrap().clone()
-    };
-    cluster.done(Operation::CreateVolume { volume });
-    let mut devices = default_device_spec(cluster.0.volumes_of(guest));
-    devices.disks[1].serial = VARIABLES_SERIAL.try_into().unwrap();
-    cluster.done(Operation::Equip { guest, devices });
-    cluster.done(Operation::CreateGroup {
-        spec: group(3, 9),
-        template: Template::Adopt { guest },
-    });
+    let mut template = model(VolumeKind::Replicated, "debian");
+    template.definition.machine = MachineOptions::uefi([1; 16]);
+    let serial = VARIABLES_SERIAL.try_into().unwrap();
+    template.definition.volumes.extend([Volume {
+        serial,
+        ..volume("vars", VolumeKind::Replicated, 0)
+    }]);
+    let mut cluster = Cluster::with_new_group(group(3, 9), template);
 
-    let is_variables =
-        |it: &Volume| it.kind == VolumeKind::Replicated && cluster.0.is_variables_volume(it);
+    let is_variables = |it: &Volume| {
+        it.kind == VolumeKind::Replicated && cluster.0.definition(it.guest).is_variables_volume(it)
+    };
     let variables = cluster.member_volumes().into_iter().filter(is_variables);
     assert_eq!(BTreeSet::from_iter(variables.map(|it| it.name)).len(), 3);
     let uuids = |it: &Cluster| {
@@ -233,19 +199,11 @@ fn members_with_firmware_get_their_own_uuids_and_variables() {
 #[test]
 fn a_local_iso_is_replicated_with_its_guest_unless_another_guest_reads_it() {
     let mut cluster = Cluster::without_guests();
-    let (guest, other) = (
-        cluster.model(VolumeKind::Local, "debian"),
-        cluster.stopped("other", 64),
-    );
-    cluster.0.options[usize::from(guest.0)].machine = MachineOptions::uefi([1; 16]);
-    let volume = Volume {
-        guest: other,
-        ..cluster.0.volumes_of(guest).next().unwrap().clone()
-    };
-    let mut devices = default_device_spec([&volume]);
-    devices.disks[0].read_only = true;
-    cluster.done(Operation::CreateVolume { volume });
-    cluster.done(Operation::Equip { guest, devices });
+    let mut reader = model(VolumeKind::Local, "debian");
+    reader.definition.machine = MachineOptions::uefi([1; 16]);
+    reader.definition.volumes[0].read_only = true;
+    let (guest, other) = (cluster.create(reader), cluster.stopped("other", 64));
+    cluster.add_volume(other, volume("root", VolumeKind::Local, 0));
     cluster.done(Operation::Want {
         guest,
         wanted: Wanted::Running,

@@ -16,6 +16,7 @@ mod replay;
 mod to_current;
 
 use cluster_proto::ids::{BoardId, Era, Index, Term};
+use cluster_proto::manifest::ManifestView;
 use cluster_proto::node::JournalError;
 use cluster_proto::package::Package;
 use cluster_proto::state::ClusterState;
@@ -49,19 +50,25 @@ pub fn read_areas<const B: usize, const G: usize, const D: usize>(
     package: &Package<'_>,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<Option<Position>, JournalError> {
-    convert(replay_areas(areas, package)?, state)
+    convert(
+        replay_areas(areas, package)?,
+        Some(package.manifest()),
+        state,
+    )
 }
 
-/// Like [`read_areas`], for records that were stored in another way, such as in a witness's file.
+/// Like [`read_areas`], for records that were stored in another way, such as in a witness's file. The `manifest` is
+/// that of its package.
 ///
 /// # Errors
 /// [`JournalError`] if the journal is damaged, makes no sense, or was not written by `board`.
 pub fn read_records<const B: usize, const G: usize, const D: usize>(
     records: &mut dyn Iterator<Item = &[u8]>,
     board: BoardId,
+    manifest: Option<&ManifestView<'_>>,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<Option<Position>, JournalError> {
-    convert(replay::replay(records, board)?, state)
+    convert(replay::replay(records, board)?, manifest, state)
 }
 
 fn replay_areas(
@@ -98,12 +105,13 @@ fn has_boards_of(replayed: &Replayed, package: &Package<'_>) -> bool {
 
 fn convert<const B: usize, const G: usize, const D: usize>(
     replayed: Option<Replayed>,
+    manifest: Option<&ManifestView<'_>>,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<Option<Position>, JournalError> {
     let Some(mut replayed) = replayed else {
         return Ok(None);
     };
-    to_current::convert(&mut replayed.state, state)?;
+    to_current::convert(&mut replayed.state, manifest, state)?;
     Ok(Some(Position {
         era: replayed.era,
         index: state.index,

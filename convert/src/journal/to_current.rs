@@ -1,11 +1,13 @@
 //! Maps the state of 0.3.0 to today's.
 //!
 //! A record whose encoding has not changed is transcoded: encoded as it was, and decoded as it is. When the core
-//! changes such a record, it has to be mapped field by field here.
+//! changes such a record, it has to be mapped field by field here. `guests` does that for guests and their volumes.
 
-use cluster_proto::ids::GuestId;
-use cluster_proto::limits::{EVENTS, IMAGES, IMAGES_PER_GUEST};
-use cluster_proto::state::types::{Event, EventKind};
+mod guests;
+
+use cluster_proto::limits::{IMAGES, IMAGES_PER_GUEST};
+use cluster_proto::manifest::ManifestView;
+use cluster_proto::state::types::{Event, Group, Service};
 use cluster_proto::state::{ClusterState, Ring};
 use cluster_proto::wire::codec::{Malformed, Wire, Writer, whole};
 
@@ -15,39 +17,19 @@ use super::frozen::state as old;
 /// No record of 0.3.0 is longer than a frame.
 const RECORD_BYTES: usize = 1_400;
 
-/// Replaces `state` by `old`. If that does not fit or decode, `state` is left as it is.
+/// Replaces `state` by `old`. If that does not fit or decode, `state` is left as it is. The `manifest` supplies the
+/// devices of its guests, which 0.1.0 did not record.
 pub(super) fn convert<const B: usize, const G: usize, const D: usize>(
     old: &mut old::ClusterState,
+    manifest: Option<&ManifestView<'_>>,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<(), Malformed> {
     old.require_version(VERSION_9);
     // There is no room for a second state, so a dry run finds any failure before the first change.
-    Pass { writes: false }.map_state(old, state)?;
+    Pass { writes: false }.map_state(old, manifest, state)?;
     state.clear();
-    Pass { writes: true }.map_state(old, state)?;
-    fill_in_runs(state);
+    Pass { writes: true }.map_state(old, manifest, state)?;
     Ok(())
-}
-
-/// Records whether the guests from before version 9 have run, as 0.3.0 judged that by the events. In doubt one has, so
-/// that its volumes are not created again.
-fn fill_in_runs<const B: usize, const G: usize, const D: usize>(state: &mut ClusterState<B, G, D>) {
-    for id in (0..).map(GuestId).take(state.guest_slots()) {
-        if state.creation_id(id).is_none_or(|it| it.0 != 0) {
-            continue;
-        }
-        let kinds = state
-            .events
-            .iter()
-            .filter(|it| it.guest == Some(id))
-            .map(|it| it.what);
-        let last = kinds
-            .filter(|it| matches!(it, EventKind::Ran | EventKind::Created))
-            .last();
-        let may_be_forgotten = state.run_epoch(id).0 != 0 && state.events.len() == EVENTS;
-        state.additions[id.at()].life.has_run |=
-            last.map_or(may_be_forgotten, |it| it == EventKind::Ran);
-    }
 }
 
 #[inline(never)]
@@ -88,6 +70,7 @@ impl Pass {
     fn map_state<const B: usize, const G: usize, const D: usize>(
         self,
         old: &old::ClusterState,
+        manifest: Option<&ManifestView<'_>>,
         state: &mut ClusterState<B, G, D>,
     ) -> Result<(), Malformed> {
         // The pattern names every field, so that none is forgotten.
@@ -120,8 +103,8 @@ impl Pass {
             checks: _,
             additions: _,
             extra_guest_slots: _,
-            // See `map_storage`.
             volumes: _,
+            // See `map_storage`.
             images: _,
             disks: _,
             // See `map_settings`.
@@ -141,42 +124,41 @@ impl Pass {
         self.set(&mut state.backup_damage_at, backup_damage_at)?;
         self.set(&mut state.verification, verification)?;
         self.set(&mut state.granted_guest, granted_guest)?;
-        self.set_slots(&mut state.services, services)?;
+        for (at, service) in services.iter().enumerate() {
+            let Some(service) = service else { continue };
+            let service = Service {
+                spec: transcode(&service.spec)?,
+                uid: state.new_uid(&service.spec.name),
+                revision: service.revision,
+                healthy: transcode(&service.healthy)?,
+                draining: transcode(&service.draining)?,
+            };
+            self.put(&mut state.services, at, service)?;
+        }
         self.set(&mut state.announcements, announcements)?;
         self.set(&mut state.unreachable, unreachable)?;
-        self.set_slots(&mut state.groups, groups)?;
+        for (at, group) in groups.iter().enumerate() {
+            let Some(group) = group else { continue };
+            let group = Group {
+                spec: transcode(&group.spec)?,
+                uid: state.new_uid(&group.spec.name),
+                template: group.template,
+                size: group.size,
+                members: transcode(&group.members)?,
+                outdated: transcode(&group.outdated)?,
+                replacing: transcode(&group.replacing)?,
+                retiring: transcode(&group.retiring)?,
+                warm: transcode(&group.warm)?,
+                deleting: group.deleting,
+            };
+            self.put(&mut state.groups, at, group)?;
+        }
         self.push_all(&mut state.discarded, discarded.iter().copied().map(Ok))?;
         self.set(&mut state.configuration, configuration)?;
         self.set(&mut state.cluster_shutdown, cluster_shutdown)?;
-        self.map_guests(old, state)?;
+        self.map_guests(old, manifest, state)?;
         self.map_storage(old, state)?;
         self.map_settings(old, state)
-    }
-
-    fn map_guests<const B: usize, const G: usize, const D: usize>(
-        self,
-        old: &old::ClusterState,
-        state: &mut ClusterState<B, G, D>,
-    ) -> Result<(), Malformed> {
-        require(old.guests().all(|(id, ..)| id.at() < G))?;
-        // An empty slot keeps its epoch, so that its next guest repeats none.
-        for at in 0..old.guest_slots().min(G) {
-            if self.writes {
-                state.use_guest_slot(GuestId(at as u16));
-            }
-            self.set(&mut state.guests[at].epoch, &old.guests[at].epoch)?;
-            self.set(&mut state.guests[at].guest, &old.guests[at].guest)?;
-            self.set(&mut state.extensions[at], &old.outfits[at])?;
-            self.set(&mut state.options[at], &old.options[at])?;
-            self.set(&mut state.policies[at], &old.policies[at])?;
-            self.set(&mut state.checks[at], &old.checks[at])?;
-            let (to, from) = (&mut state.additions[at], &old.additions[at]);
-            self.set(&mut to.life, &from.life)?;
-            self.set(&mut to.keeping, &from.keeping)?;
-            self.set(&mut to.provided_on, &from.provided_on)?;
-            self.set(&mut to.vacated, &from.vacated)?;
-        }
-        Ok(())
     }
 
     fn map_storage<const B: usize, const G: usize, const D: usize>(
@@ -184,7 +166,6 @@ impl Pass {
         old: &old::ClusterState,
         state: &mut ClusterState<B, G, D>,
     ) -> Result<(), Malformed> {
-        self.set_slots(&mut state.volumes[..], &old.volumes)?;
         require(old.images.len() <= IMAGES.min(G * IMAGES_PER_GUEST))?;
         for image in old.images.iter() {
             let image = transcode(image)?;
@@ -224,6 +205,14 @@ impl Pass {
         let value = transcode(from)?;
         if self.writes {
             *to = value;
+        }
+        Ok(())
+    }
+
+    fn put<T>(self, table: &mut [Option<T>], at: usize, value: T) -> Result<(), Malformed> {
+        let slot = table.get_mut(at).ok_or(Malformed::Range)?;
+        if self.writes {
+            *slot = Some(value);
         }
         Ok(())
     }

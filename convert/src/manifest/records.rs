@@ -5,7 +5,7 @@ use cluster_proto::manifest::{
     Ipv4Cidr, MAX_GUEST_DISKS, MAX_NICS, Mac, MachineOptions, MemoryMib, Name, Nic, NicRules,
     Priority, Protection, ReplicaRules, Serial, VcpuCount,
 };
-use cluster_proto::state::types::{DependencyList, NicAddresses, VolumeOptionList};
+use cluster_proto::state::types::{DependencyList, NicAddress, VolumeOptionList};
 use cluster_proto::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ pub struct RulesRecord {
 pub struct Extension {
     pub prefer_apart: u8,
     /// Empty if no NIC has an address.
-    pub addresses: NicAddresses,
+    pub addresses: Vec<Option<NicAddress>, MAX_NICS, u8>,
     pub stay: bool,
     pub protect: Protection,
     pub volumes: VolumeOptionList,

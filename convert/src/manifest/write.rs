@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 
 use cluster_proto::manifest::{
     Board, ConsoleMode, Envelope, Guest, MAX_MANIFEST_BYTES, MachineOptions, Protection,
-    addresses_of,
 };
 use cluster_proto::state::types::GuestPolicy;
 use cluster_proto::wire::codec::{Wire, Writer};
@@ -121,9 +120,11 @@ impl Contents {
 
     fn put_extension(&self, to: &mut Writer<'_>) -> Option<()> {
         for (at, guest) in self.guests.iter().enumerate() {
+            let has_address = guest.nics.iter().any(|it| it.address.is_some());
+            let addresses = guest.nics.iter().map(|it| it.address.clone());
             let extension = Extension {
                 prefer_apart: guest.prefer_apart,
-                addresses: addresses_of(&guest.nics),
+                addresses: addresses.filter(|_| has_address).collect(),
                 stay: guest.stay,
                 protect: guest.protect,
                 volumes: self.volume_options.get(at)?.clone(),

@@ -8,7 +8,7 @@ use cluster_proto::state::types::{CheckProbe, Phase, Protection, Wanted};
 use hearth_convert::manifest::open_package;
 use serde_json::{Value, json};
 
-use crate::site::{ENTRY, Journal, Site, State, empty_state};
+use crate::site::{ENTRY, Journal, Site, State, empty_state, entry_index};
 
 fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
@@ -23,18 +23,18 @@ fn board_names(state: &State, boards: BoardSet) -> Value {
 }
 
 fn guest_name(state: &State, id: GuestId) -> &str {
-    &state.guest(id).unwrap().spec.name
+    &state.guest(id).unwrap().name
 }
 
 fn guest_named(state: &State, name: &Value) -> GuestId {
-    let found = state.guests().find(|it| *name == *it.2.spec.name);
+    let found = state.guests().find(|it| *name == *it.2.name);
     found.unwrap_or_else(|| panic!("{name} is missing")).0
 }
 
 /// The guests that the tool lists.
 fn listed_guests(state: &State) -> impl Iterator<Item = GuestId> {
     let all = state.guests().map(|it| it.0);
-    all.filter(|id| !state.is_successor(*id) && !state.is_template(*id))
+    all.filter(|id| !state.is_template(*id))
 }
 
 /// Asserts that `printed` has the values of `converted`, for the keys that its release knew.
@@ -72,12 +72,12 @@ fn compare_guest(state: &State, printed: &Value) {
         "epoch": state.epoch(id).0,
         "board": (guest.phase != Phase::Unowned).then(|| board_name(state, guest.owner)),
         "wanted": if guest.wanted == Wanted::Running { "running" } else { "stopped" },
-        "memory_mib": guest.spec.memory_mib,
-        "vcpus": guest.spec.vcpus,
-        "priority": guest.spec.priority,
+        "memory_mib": state.definition(id).memory_mib,
+        "vcpus": state.definition(id).vcpus,
+        "priority": guest.settings.priority,
         "cpu_cap": guest.share.cap,
         "weight": guest.share.weight,
-        "changes_at_next_start": state.successor(id).is_some(),
+        "changes_at_next_start": state.pending(id).is_some(),
         "group": group.map(|it| it.spec.name.as_str()),
     });
     assert_printed(&converted, printed);
@@ -135,13 +135,22 @@ fn compare_policy(state: &State, id: GuestId, printed: &Value) {
 /// `guest show` describes a guest with its pending changes.
 fn compare_definition(state: &State, printed: &Value) {
     let id = guest_named(state, &printed["guest"]);
-    let id = state.successor(id).unwrap_or(id);
-    let spec = &state.guest(id).unwrap().spec;
-    let converted = json!({ "memory_mib": spec.memory_mib, "command_line": *spec.command_line });
+    let newest = state.newest_definition(id);
+    let converted =
+        json!({ "memory_mib": newest.memory_mib, "command_line": *newest.command_line });
     assert_printed(&converted, printed);
-    let volumes = items(&printed["disks"]).iter().map(|it| &it["volume"]);
-    let names = Vec::from_iter(state.volumes_of(id).map(|it| it.name.as_str()));
-    assert_eq!(Vec::from_iter(volumes), names);
+    assert_eq!(newest.volumes.len(), items(&printed["disks"]).len());
+    for (volume, printed) in newest.volumes.iter().zip(items(&printed["disks"])) {
+        assert_eq!(printed["volume"], *volume.name);
+        assert_eq!(printed["serial"], *volume.serial);
+    }
+    assert_eq!(newest.nics.len(), items(&printed["nics"]).len());
+    for (nic, printed) in newest.nics.iter().zip(items(&printed["nics"])) {
+        let address = nic.address.as_ref();
+        let address = address.map(|it| format!("{}/{}", Ipv4Addr::from(it.address), it.prefix));
+        let converted = json!({ "mac": nic.mac.to_string(), "address": address });
+        assert_printed(&converted, printed);
+    }
 }
 
 fn compare_volumes(state: &State, list: &Value) {
@@ -154,7 +163,7 @@ fn compare_volumes(state: &State, list: &Value) {
             .extend(used.map(|it| [&board["board"], &it["name"]].map(|it| it.as_str().unwrap())));
     }
     let mut converted = BTreeSet::new();
-    for volume in state.volumes.all() {
+    for volume in state.all_volumes() {
         let boards = state.boards_of(volume).iter();
         converted.extend(boards.map(|it| [board_name(state, it), &volume.name]));
     }
@@ -210,7 +219,7 @@ fn check_images(state: &State, package: &[u8]) {
     let mut converted = Vec::new();
     let package = open_package(package, &mut converted).unwrap();
     assert!(package.manifest().images().all(|it| is_held(&it.digest.0)));
-    assert!(state.guests().all(|it| state.images_of(it.0).all(is_held)));
+    assert!(state.all_definitions().all(|it| it.1.images().all(is_held)));
 }
 
 fn compare(state: &State, site: &Site) {
@@ -241,11 +250,6 @@ fn read_to_end(journal: &Journal, state: &mut State) {
     check_images(state, &journal.package);
 }
 
-fn entry_index(record: &[u8]) -> Option<u64> {
-    let index = record.strip_prefix(&[ENTRY])?.first_chunk()?;
-    Some(u64::from_le_bytes(*index))
-}
-
 /// Checks the journal of every voter of a site, and returns the state of the last one.
 fn check_site(name: &str, voters: [&str; 3]) -> Box<State> {
     let (site, mut state) = (Site::open(name), empty_state());
@@ -265,9 +269,7 @@ fn check_site_that_went_on(name: &str) -> Box<State> {
     for voter in BOARDS {
         println!("{name}: {voter}");
         let journal = site.journal(voter);
-        let is_later = |it: &Vec<u8>| entry_index(it) > printed_at;
-        let earlier = journal.records.split(is_later).next().unwrap();
-        journal.read_records(earlier, &mut state).unwrap().unwrap();
+        journal.read_up_to(printed_at.unwrap(), &mut state);
         compare(&state, &site);
         read_to_end(&journal, &mut state);
     }
@@ -285,7 +287,7 @@ fn witness_of_0_1_0_remembers_its_guest() {
     journal.read(&mut state).unwrap().unwrap();
     assert_eq!(board_names(&state, state.board_set()), json!(WITH_WITNESS));
     let tick = guest_named(&state, &json!("tick"));
-    assert_eq!(state.guest(tick).unwrap().spec.memory_mib, 16);
+    assert_eq!(state.definition(tick).memory_mib, 16);
     check_images(&state, &Site::open("0dbbcd2").package("alpha"));
 }
 
@@ -328,11 +330,13 @@ fn site_of_0_3_0_matches_its_answers() {
 fn state_version_5_matches_its_answers() {
     let state = check_site("384702d/state-5", WITH_WITNESS);
     // Only its events tell that `late` never ran.
-    let has_run = |name| state.has_run(guest_named(&state, &json!(name)));
-    assert_eq!(
-        [has_run("late"), has_run("local")],
-        [Some(false), Some(true)]
-    );
+    let has_run = |name| {
+        state
+            .guest(guest_named(&state, &json!(name)))
+            .unwrap()
+            .has_run
+    };
+    assert!(!has_run("late") && has_run("local"));
 }
 
 #[test]
@@ -348,10 +352,10 @@ fn state_version_8_matches_its_answers() {
 #[test]
 fn state_version_9_matches_its_answers() {
     let state = check_site("384702d/state-9", WITH_WITNESS);
-    let life = |name| state.additions[guest_named(&state, &json!(name)).at()].life;
+    let guest = |name| state.guest(guest_named(&state, &json!(name))).unwrap();
     // It was created as `late` and renamed, both after version 9 began.
-    let later = life("later");
-    assert_eq!((later.created_at, later.named_at), (Index(31), Index(32)));
+    let later = guest("later");
+    assert_eq!(later.created_at, Index(31));
     // The other two are older than version 9, and `spare` was never started.
-    assert!(!later.has_run && !life("spare").has_run && life("local").has_run);
+    assert!(!later.has_run && !guest("spare").has_run && guest("local").has_run);
 }

@@ -5,6 +5,7 @@ use std::thread;
 use cluster_proto::node::JournalError;
 use cluster_proto::state::ClusterState;
 use hearth_convert::journal::read_records;
+use hearth_convert::manifest::open_package;
 
 use crate::site::{CHECKSUM_BYTES, ENTRY, SECTOR_BYTES, Site, empty_state, used_area};
 
@@ -91,7 +92,7 @@ fn state_that_does_not_fit_changes_nothing() {
     let journal = Site::open("384702d/state-9").journal("desk");
     let mut state = Box::new(ClusterState::<4, 16, 2>::new());
     let mut records = journal.records.iter().map(Vec::as_slice);
-    let outcome = read_records(&mut records, journal.board, &mut state);
+    let outcome = read_records(&mut records, journal.board, None, &mut state);
     assert_eq!(outcome, Err(JournalError::Unknown));
     assert!(*state == ClusterState::new());
 }
@@ -102,9 +103,22 @@ fn journal_is_read_on_a_small_stack() {
     const STACK_BYTES: usize = 48 << 10;
     let journal = Site::open("384702d/state-9").journal("alpha");
     let mut state = empty_state();
-    let thread = thread::Builder::new().stack_size(STACK_BYTES);
-    let reader = thread.spawn(move || journal.read_records(&journal.records, &mut state));
-    assert!(reader.unwrap().join().unwrap().unwrap().is_some());
+    let mut converted = Vec::new();
+    let package = open_package(&journal.package, &mut converted).unwrap();
+    let mut records = journal.records.iter().map(Vec::as_slice);
+    let read = || {
+        read_records(
+            &mut records,
+            journal.board,
+            Some(package.manifest()),
+            &mut state,
+        )
+    };
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().stack_size(STACK_BYTES);
+        let reader = thread.spawn_scoped(scope, read).unwrap();
+        assert!(reader.join().unwrap().unwrap().is_some());
+    });
 }
 
 fn forge(records: &mut Vec<Vec<u8>>, random: &mut fastrand::Rng) {

@@ -2,5 +2,6 @@
 
 mod answers;
 mod damage;
+mod guests;
 mod ownership;
 mod site;

@@ -127,13 +127,28 @@ impl Journal {
     }
 
     pub fn read_records(&self, records: &[Vec<u8>], state: &mut State) -> Outcome {
-        read_records(&mut records.iter().map(Vec::as_slice), self.board, state)
+        let mut converted = Vec::new();
+        let package = open_package(&self.package, &mut converted).unwrap();
+        let mut records = records.iter().map(Vec::as_slice);
+        read_records(&mut records, self.board, Some(package.manifest()), state)
+    }
+
+    /// Reads it as if the power had failed after the log entry with that index.
+    pub fn read_up_to(&self, index: u64, state: &mut State) {
+        let mut parts = self.records.split(|it| entry_index(it) > Some(index));
+        let end = self.read_records(parts.next().unwrap(), state);
+        assert_eq!(end.unwrap().unwrap().index.0, index);
     }
 
     /// The number of records up to the last page of the snapshot.
     pub fn snapshot_records(&self) -> usize {
         self.records.iter().rposition(|it| it[0] == PAGE).unwrap() + 1
     }
+}
+
+pub fn entry_index(record: &[u8]) -> Option<u64> {
+    let index = record.strip_prefix(&[ENTRY])?.first_chunk()?;
+    Some(u64::from_le_bytes(*index))
 }
 
 fn witness_records(file: &Path) -> Vec<Vec<u8>> {

@@ -128,7 +128,7 @@ impl Job {
             });
         }
         let site = Site::of(client, view)?;
-        let is_disk_in_use = view.state.volumes.iter().flatten().any(|it| {
+        let is_disk_in_use = view.state.volumes().any(|it| {
             it.kind != VolumeKind::Ephemeral
                 && view.is_owned(it.guest)
                 && !(view.state.boards_of(it) & guest.boards).is_empty()
@@ -323,7 +323,7 @@ fn policies(view: &ClusterView, site: &Site) -> BTreeMap<String, Policy> {
     let guests = view
         .state
         .guests()
-        .map(|it| (it.2.spec.name.to_string(), view.state.guest_policy(it.0)));
+        .map(|it| (it.2.name.to_string(), view.state.guest_policy(it.0)));
     guests
         .filter(|(name, policy)| **policy != GuestPolicy::NONE && site.position(name).is_some())
         .map(|(name, policy)| (name, policy.into()))

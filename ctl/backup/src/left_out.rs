@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::state::types::VolumeKind;
-use hearth_client::replicas::is_read_only;
 use hearth_client::toolkit::volumes::disks;
 use hearth_client::{Client, Result};
 use schemars::JsonSchema;
@@ -26,19 +25,11 @@ pub(super) fn find(client: &mut Client, backed_up: &[String]) -> Result<Vec<Left
     let mut guests = BTreeMap::from_iter(on_disks.map(|it| (it.name.as_str(), None)));
     let state = &view.state;
     for volume in state
-        .volumes
-        .iter()
-        .flatten()
+        .all_volumes()
         .filter(|it| it.kind != VolumeKind::Ephemeral)
     {
         let (name, guest) = (volume.name.as_str(), view.guest_name(volume.guest));
-        let mut with_changes = state
-            .guests()
-            .filter(|it| state.successor(it.0) == Some(volume.guest));
-        let guest = with_changes
-            .next()
-            .map_or(guest, |it| view.guest_name(it.0));
-        match backed_up.contains(&guest) || is_read_only(state, volume) {
+        match backed_up.contains(&guest) || volume.read_only {
             true => guests.remove(name),
             false => guests.insert(name, Some(guest)),
         };

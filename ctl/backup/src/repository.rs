@@ -91,8 +91,12 @@ impl Repository {
             .or(base.filter(|it| it.guest.as_deref() == Some(name)))
             .or_else(|| all().rfind(is_own));
         // A guest that was created in a cluster with backups of its own is known to be a new one. Those of the
-        // boot package have the creation ID zero.
-        let created_at = before.view.state.creation_id(before.guest);
+        // boot package were created at log index zero.
+        let created_at = before
+            .view
+            .state
+            .guest(before.guest)
+            .map(|it| it.created_at);
         let is_known_new = created_at.is_some_and(|it| it.0 != 0) && has_made_backups(&before.view);
         if occasion == Occasion::Scheduled
             && previous.is_none()
@@ -159,7 +163,9 @@ impl Repository {
             read_bytes: attempts.read_bytes,
             added_bytes: attempts.added_bytes,
             freeze: taken.freeze,
-            ephemeral_disks: hearth_pack::ephemeral_disks(&before.view.state, before.guest),
+            ephemeral_disks: hearth_pack::ephemeral_disks(
+                before.view.state.definition(before.guest),
+            ),
         }))
     }
 

@@ -238,7 +238,7 @@ pub(super) fn targets(
             .state
             .guests()
             .filter(|it| is_scheduled(&view.state, it.0));
-        names.extend(guests.map(|it| it.2.spec.name.to_string()));
+        names.extend(guests.map(|it| it.2.name.to_string()));
         names.retain(|it| client.outline.backup.policy(it).is_some());
     }
     names.sort();

@@ -4,19 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
+use cluster_proto::guest_from_state::{ManifestGuest, manifest_guest};
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::manifest::{
     self, Backing, Board, BoardNumber, Group, Guest, Image, ImageNumber, MAX_MANIFEST_BYTES,
     ManifestView, Summary, Workload,
 };
-use cluster_proto::state::types::{
-    Backends, DeviceSpec, Digest, ServiceSpec, VolumeOptionList, Wanted,
-};
+use cluster_proto::state::types::{Backends, Digest, ServiceSpec, VolumeOptionList, Wanted};
 use data_encoding::HEXLOWER;
 use hearth_client::backup_schedule::is_backed_up;
 use hearth_client::replicas::boards_of;
-use hearth_client::toolkit::volumes::hosts;
 use hearth_client::{Client, ClusterView, Code, Error, Result};
 use hearth_convert::manifest::convert;
 use hearth_pack::FullClusterState;
@@ -48,8 +45,8 @@ pub fn images_of(guest: &Guest) -> impl Iterator<Item = ImageNumber> {
 
 impl Site {
     /// Describes the cluster as it is.
-    pub fn of(client: &mut Client, view: &ClusterView) -> Result<Self> {
-        let mut state = view.state.clone();
+    pub fn of(client: &Client, view: &ClusterView) -> Result<Self> {
+        let state = &view.state;
         let groups: Vec<_> = view.state.groups().filter(|it| !it.1.deleting).collect();
         let guests = view.state.guests().map(|it| it.0);
         let guests = guests.filter(|id| is_backed_up(&view.state, *id));
@@ -61,11 +58,7 @@ impl Site {
             ..Self::default()
         };
         for &id in &ids {
-            // Only the boards know the devices of a guest that came with their packages.
-            if state.device_spec(id).is_none() {
-                state.extensions[id.at()].devices = packaged_devices(client, view, id)?;
-            }
-            site.add_guest(&state, id)?;
+            site.add_guest(state, id)?;
         }
         // The lists are no longer than the cluster state's tables.
         let position = |id| Some(GuestId(ids.iter().position(|it| *it == id)? as u16));
@@ -97,13 +90,14 @@ impl Site {
     }
 
     fn add_guest(&mut self, state: &FullClusterState, id: GuestId) -> Result<()> {
-        let GuestDefinition {
+        let ManifestGuest {
             mut guest,
             kernel,
             initrd,
             disks,
             ..
-        } = guest_definition(state, id).map_err(|why| cannot_describe(format!("{why:?}")))?;
+        } = manifest_guest(state, id, state.definition(id))
+            .map_err(|why| cannot_describe(format!("{why:?}")))?;
         guest.kernel = self.image_number(state, kernel);
         guest.initrd = initrd.map(|it| self.image_number(state, it));
         for (disk, digest) in guest.disks.iter_mut().zip(disks) {
@@ -115,14 +109,14 @@ impl Site {
         let hosts = hosts.fold(0u16, |all, it| all | 1 << it.0);
         if let Some(it) = state.guest(id) {
             guest.starts = it.wanted == Wanted::Running;
-            guest.allowed = it.spec.allowed.0 as u16 & hosts;
+            guest.allowed = it.settings.allowed.0 as u16 & hosts;
         }
         let home = boards_of(state, id)
             .iter()
             .find(|it| hosts >> it.0 & 1 != 0);
         guest.board = home.map(|it| BoardNumber(it.0));
-        self.volume_options
-            .push(state.options[id.at()].volumes.clone());
+        let options = state.volumes_of(id).map(|it| it.options.clone());
+        self.volume_options.push(options.collect());
         self.guests.push(guest);
         Ok(())
     }
@@ -210,31 +204,6 @@ impl Site {
             groups: view.groups().collect(),
             services: view.services().collect(),
         })
-    }
-}
-
-/// What the boards know of a guest's devices beyond the cluster state; `None` if it has the usual ones.
-fn packaged_devices(
-    client: &mut Client,
-    view: &ClusterView,
-    guest: GuestId,
-) -> Result<Option<DeviceSpec>> {
-    let mut has_answer = false;
-    for board in hosts(view) {
-        if view.report(board).is_none() {
-            continue;
-        }
-        match client.ask_device_spec(board, guest)? {
-            Some(Some(devices)) => return Ok(Some(devices)),
-            answer => has_answer |= answer.is_some(),
-        }
-    }
-    match has_answer {
-        true => Ok(None),
-        false => Err(Code::Unreachable.error(format!(
-            "no board reports the devices of {}: try again",
-            view.guest_name(guest)
-        ))),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Carries a guest from one cluster to another, through a backup repository that both have in their configuration.
 
 use hearth_client::managed::BackupReference;
-use hearth_client::toolkit::creation::view_without_leftover;
 use hearth_client::{Client, Code, Plan as _, Planned, Result};
 
 use crate::restore::Arrival;
@@ -49,7 +48,6 @@ pub fn restore(client: &mut Client, name: &str, backup: &BackupReference) -> Res
 }
 
 fn prepare(client: &mut Client, name: &str, backup: &BackupReference) -> Result<Arrival> {
-    view_without_leftover(client, name)?;
     let request = RestoreRequest {
         guest: name.into(),
         backup: Selection {

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict};
-use cluster_proto::state::types::{
-    Manager, NicAddresses, Operation, TrialOutcome, VolumeKind, Wanted,
-};
+use cluster_proto::state::types::{Manager, Operation, TrialOutcome, VolumeKind, Wanted};
 use hearth_client::backup_lock::exclude_others;
 use hearth_client::executor::{self, Effects, Executable, Request};
 use hearth_client::guest_agent::is_answering;
 use hearth_client::guests::console::Console;
 use hearth_client::guests::lifecycle::wait_running;
-use hearth_client::submit::submit;
+use hearth_client::submit::{redefine, submit};
 use hearth_client::toolkit::snapshots::{BACKUP_PREFIX, GuestVolumes};
 use hearth_client::toolkit::volumes::{disk, disk_report, hosts, remove_when_released};
 use hearth_client::volumes::{Disk, VolumeInfo, volume_name};
@@ -296,7 +294,7 @@ fn place(client: &mut Client, stored: &Stored, budget: Option<u64>) -> Result<Re
     });
     let is_free = |name: &String| {
         let present = boards.disks.iter().flat_map(|it| &it.1.volumes);
-        let expected = boards.view.state.volumes.iter().flatten();
+        let expected = boards.view.state.all_volumes();
         let names = present.map(|it| it.name.as_str());
         let mut volumes = names.chain(expected.map(|it| it.name.as_str()));
         boards.view.guest_named(name).is_err()
@@ -456,12 +454,9 @@ fn remove_trial(client: &mut Client, view: &ClusterView, guest: GuestId) -> Resu
     want(client, &view.guest_name(guest), Wanted::Stopped)?;
     stop(client, &view.guest_name(guest))?;
     // If its board is away it has to stay, and the next trial of the same guest needs its addresses.
-    let operation = Operation::SetAddresses {
-        guest,
-        addresses: NicAddresses::new(),
-        replaces: None,
-    };
-    submit(client, operation)?;
+    redefine(client, view, guest, |it| {
+        it.nics.iter_mut().for_each(|nic| nic.address = None)
+    })?;
     for (name, board) in local_volumes(view, guest) {
         remove_when_released(client, view, &name, board)?;
     }

@@ -4,8 +4,9 @@ use cluster_proto::ids::{
     BoardId, BoardSet, Era, GuestId, Incarnation, Index, Micros, StorageId, Tenure, Term,
 };
 use cluster_proto::state::types::{
-    Board, Capacity, Command, Denied, Entry, Guest, GuestSpec, Observation, Operation, Outcome,
-    Phase, Reason, Replica, RequestId, SetChange, Volume, VolumeKind,
+    Board, Capacity, Command, Definition, Denied, Entry, Guest, NewGuest, Observation, Operation,
+    Outcome, Reason, Replica, ReplicaPlan, ReplicaRules, Replicas, RequestId, SetChange, Volume,
+    VolumeKind,
 };
 use cluster_proto::wire::message::{Role, Status};
 use hearth_pack::FullClusterState;
@@ -71,8 +72,8 @@ impl Scene {
 
     /// A new guest, without an owner.
     pub fn create(&mut self, name: &str, memory_mib: u32) -> GuestId {
-        let spec = GuestSpec::new(name.try_into().expect("short"), memory_mib);
-        GuestId(self.0.state.create_guest(&spec).expect("room"))
+        let guest = NewGuest::new(name.try_into().expect("short"), memory_mib);
+        GuestId(self.0.state.create_guest(&guest).expect("room"))
     }
 
     /// Has a guest run on a board.
@@ -152,23 +153,24 @@ impl Scene {
     /// Gives `web` a volume with replicas on `alpha` and `beta`.
     pub fn replicate(&mut self) {
         let volume = Volume {
-            name: "data".try_into().expect("short"),
-            guest: WEB,
-            kind: VolumeKind::Replicated,
-            board: ALPHA,
             size_mib: 1,
-            image: [0; 32],
+            ..Volume::new(
+                "data".try_into().expect("short"),
+                VolumeKind::Replicated,
+                ALPHA,
+            )
         };
-        let phase = &mut self.0.state.guests[WEB.at()]
-            .guest
-            .as_mut()
-            .expect("web")
-            .phase;
-        // It cannot be given one while it runs.
-        let runs = core::mem::replace(phase, Phase::Unowned);
-        self.0.state.create_volume(&volume).expect("room");
-        let guest = self.0.state.guests[WEB.at()].guest.as_mut();
-        guest.expect("web").phase = runs;
+        self.definition().volumes.extend([volume]);
+        self.0.state.guest_mut(WEB).expect("web").replicas = Replicas::planned(ReplicaPlan {
+            boards: [ALPHA, BETA].into_iter().collect(),
+            first: ALPHA,
+            rules: ReplicaRules::DEFAULT,
+        });
+    }
+
+    /// The definition of `web`.
+    pub fn definition(&mut self) -> &mut Definition {
+        self.0.state.definition_mut(WEB).expect("nobody deletes it")
     }
 
     /// Sets the in-sync set of `web`.

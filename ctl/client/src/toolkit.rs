@@ -14,9 +14,9 @@ pub mod creation {
     pub use crate::workflows::clone::addresses::{random_mac, replace as replace_addresses};
     pub use crate::workflows::clone::definition::{detach, new_identity};
     pub use crate::workflows::create::entry::{
-        GuestEntry, Purpose, assume_image, check_addresses, check_new_name, view_without_leftover,
+        GuestEntry, assume_image, check_addresses, check_new_name, create_guest, rehearse_guest,
     };
-    pub use crate::workflows::create::images::upload_images;
+    pub use crate::workflows::create::images::{Recipient, upload_images};
 }
 
 /// The boards' disks, and the volumes on them.

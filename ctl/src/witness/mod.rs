@@ -207,7 +207,7 @@ fn begin(
         RecoveredState::LaterFormat => return Err(unknown()),
         RecoveredState::Records(format, records) => {
             let mut agent = boot(identity, keyring)?;
-            match replay(&mut agent, format, &records) {
+            match replay(&mut agent, identity, format, &records) {
                 Ok(Recovered::Remembered) => {
                     teller.report(String::from(match format {
                         FORMAT => "it remembers what it promised",
@@ -231,13 +231,24 @@ fn begin(
 }
 
 /// Gives the agent the state in a journal's `records`. Those of an earlier `format` are converted.
-fn replay(agent: &mut Voter, format: u32, records: &[Vec<u8>]) -> Result<Recovered, JournalError> {
+fn replay(
+    agent: &mut Voter,
+    identity: &Identity,
+    format: u32,
+    records: &[Vec<u8>],
+) -> Result<Recovered, JournalError> {
     let (node, mut records) = (agent.node_mut(), records.iter().map(Vec::as_slice));
     let board = node.board();
     match format {
         FORMAT => node.replay_journal(records),
         hearth_convert::journal::FORMAT => node.inherit_state(|state| {
-            let position = hearth_convert::journal::read_records(&mut records, board, state)?;
+            let manifest = ManifestView::parse(&identity.manifest).ok();
+            let position = hearth_convert::journal::read_records(
+                &mut records,
+                board,
+                manifest.as_ref(),
+                state,
+            )?;
             Ok(position.map(|it| it.era))
         }),
         _ => Err(JournalError::Unknown),

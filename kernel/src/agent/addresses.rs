@@ -23,24 +23,17 @@ fn fingerprint(all: impl Iterator<Item = u64>) -> u64 {
 fn guest_addresses(
     state: &BoardClusterState,
 ) -> (impl Iterator<Item = Mac>, impl Iterator<Item = Mac>) {
-    let owned = state.guests().flat_map(|(id, _, guest)| {
-        let more = state
-            .device_spec(id)
-            .map_or(&[][..], |device_spec| &device_spec.cards);
-        [&guest.spec.mac].into_iter().chain(more).copied()
-    });
-    let device_spec = state.guests().filter_map(|it| state.device_spec(it.0));
-    let listed = device_spec.flat_map(|device_spec| &device_spec.rules);
-    let listed = listed.flat_map(|rules| rules.macs.iter().copied());
+    let nics = || state.all_definitions().flat_map(|it| &it.1.nics);
+    let owned = nics().map(|it| it.mac.octets());
+    let listed = nics().flat_map(|it| it.rules.macs.iter().copied());
     let owned = owned.chain(state.services().map(|it| it.1.spec.mac));
     (owned.map(Mac), listed.map(Mac))
 }
 
 /// The VLANs to which guests' NICs are assigned.
 fn vlans(state: &BoardClusterState) -> impl Iterator<Item = Vlan> {
-    let device_spec = state.guests().filter_map(|it| state.device_spec(it.0));
-    let vlans = device_spec.flat_map(|device_spec| &device_spec.rules);
-    vlans.filter_map(|rules| rules.vlan).map(Vlan::new)
+    let nics = state.all_definitions().flat_map(|it| &it.1.nics);
+    nics.filter_map(|it| it.rules.vlan).map(Vlan::new)
 }
 
 /// A guest NIC's counters as the tool receives them.
@@ -94,7 +87,7 @@ impl AddressSync {
         if (self.boards, self.guests) == before {
             return None;
         }
-        // The cluster state of an older release lacks some of the package's addresses.
+        // The package also has the addresses of boards that this one has not heard.
         let mut reserved = reserved_by_package(package);
         let (owned, listed) = guest_addresses(state);
         reserved.owned.extend(owned.chain(boards()));

@@ -9,7 +9,6 @@ use cluster_proto::agent::{
 };
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
 use cluster_proto::encryption::Keyring;
-use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node::Journal;
@@ -37,7 +36,7 @@ use cluster_proto::service::seal::Seal;
 use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
 use cluster_proto::service::{SaveRefusal, StartError};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
+use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
 
 use super::addresses::nic_counts;
 use super::conversion::grow_pool;
@@ -277,6 +276,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host.volumes().readiness(cluster, guest)
     }
 
+    fn lacks_gained_volume(&self, cluster: &BoardClusterState, guest: GuestId) -> bool {
+        self.host.volumes().lacks_gained_volume(cluster, guest)
+    }
+
     fn provide_replica(
         &mut self,
         cluster: &BoardClusterState,
@@ -385,11 +388,6 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     // Reports.
-
-    fn devices(&self, guest: GuestId, cluster: &BoardClusterState) -> Option<DeviceSpec> {
-        let source = self.state.source_of(cluster, guest)?;
-        Some(device_spec_of(&source.guest))
-    }
 
     fn cards(&self, guest: GuestId) -> Option<GuestNicCounters> {
         let slot = self.find(guest)?;

@@ -59,7 +59,7 @@ impl LastOutputs {
     /// Forgets deleted guests. A board that catches up from a snapshot sees only that a slot has another name.
     pub fn prune(&mut self, cluster: &BoardClusterState) {
         self.0.retain_mut(|kept| {
-            let name = cluster.guest(kept.guest).map(|it| &it.spec.name);
+            let name = cluster.guest(kept.guest).map(|it| &it.name);
             name.is_some_and(|it| kept.name.get_or_insert_with(|| it.clone()) == it)
         });
     }

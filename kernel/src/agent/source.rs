@@ -1,6 +1,6 @@
 //! Turning a guest of the cluster state into a configuration with images, from which this board can create it.
 
-use cluster_proto::guest_from_state::{guest_definition, is_packed, strip_uncommitted_rules};
+use cluster_proto::guest_from_state::{is_packed, manifest_guest};
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::ImageNumber;
 use cluster_proto::package::Package;
@@ -9,8 +9,9 @@ use cluster_proto::state::types::{Digest, NO_IMAGE};
 use crate::images::{GuestSource, ImageStore};
 use crate::limits::BoardClusterState;
 
-/// Prefers the boot package's entry while the cluster state still describes the same guest, because the state of an
-/// older release omits some devices. Returns `None` if the configuration is invalid or an image is missing here.
+/// Prefers the boot package's entry while the cluster state still describes the same guest, because the state has
+/// the sizes of ephemeral disks only in whole MiB. Returns `None` if the configuration is invalid or an image is
+/// missing here.
 pub(super) fn find(
     package: &Package<'static>,
     images: &ImageStore,
@@ -28,12 +29,11 @@ pub(super) fn find(
         )
     };
     let mut packed = package.guests().filter_map(Result::ok);
-    if let Some(mut view) = packed.find(|view| is_packed(&view.guest, &digest, cluster, id)) {
-        strip_uncommitted_rules(&mut view.guest, cluster, id);
+    if let Some(view) = packed.find(|view| is_packed(&view.guest, &digest, cluster, id)) {
         return Some(view.into());
     }
 
-    let config = guest_definition(cluster, id).ok()?;
+    let config = manifest_guest(cluster, id, cluster.definition(id)).ok()?;
     let optional = |digest: &Option<Digest>| match digest {
         Some(digest) if *digest != NO_IMAGE => images.find(digest).cloned().map(Some),
         _ => Some(None),

@@ -47,8 +47,7 @@ impl ClusterView {
         local: &LocalBoard,
         id: GuestId,
     ) -> Option<Self> {
-        // A successor is a guest's updated definition. It gets the volumes only when it replaces that guest.
-        let is_here = |it: &&Replicas| it.boards.has(local.board) && !state.is_successor(id);
+        let is_here = |it: &&Replicas| it.boards.has(local.board);
         let replicas = state.replicas(id).filter(is_here)?;
         let guest = state.guest(id)?;
         Some(Self {

@@ -18,15 +18,15 @@ pub fn creation(
     if !state.boards_of(volume).has(board) || pool.find(&volume.name).is_some() {
         return None;
     }
-    if state.is_variables_volume(volume) {
+    if state.definition(volume.guest).is_variables_volume(volume) {
         return Some(JobTask::Create {
             name: volume.name.clone(),
             mib: VARIABLES_MIB,
-            is_thin: state.is_thin(volume),
+            is_thin: volume.options.is_thin,
             origin: None,
         });
     }
-    let options = state.volume_options(volume)?;
+    let options = &volume.options;
     let name = options.template.clone()?;
     find(pool, Role::Template(&name))?;
     Some(JobTask::Create {

@@ -181,6 +181,15 @@ impl<D: DiskDriver> Volumes<D> {
         })
     }
 
+    /// True if this board has a pool, and that lacks a volume which a guest's pending change adds.
+    pub fn lacks_gained_volume(&self, cluster: &BoardClusterState, guest: GuestId) -> bool {
+        let queue = self.context.get().and_then(|it| it.pool.lock());
+        queue.is_some_and(|queue| {
+            let mut gained = cluster.gained_volumes(guest);
+            gained.any(|it| queue.pool().find(&it.name).is_none())
+        })
+    }
+
     /// Creates a replica of a guest's volumes, or checks that it could. `board` is this board.
     ///
     /// # Errors

@@ -139,7 +139,7 @@ pub fn next_task(
         if is_anothers(state, id, volume) || stored.as_ref().is_some_and(is_in_the_way) {
             return Err(ReplicaObstacle::NameTaken);
         }
-        let is_thin = state.is_thin(volume);
+        let is_thin = volume.options.is_thin;
         if !space.take(bytes, stored.as_ref(), is_thin) {
             // A copy is not given up for space that backups hold.
             let is_own = provision == Provision::Make && stored.is_some();
@@ -155,7 +155,7 @@ pub fn next_task(
                 name,
                 mib,
                 is_thin,
-                origin: template(board, state, volume, bytes),
+                origin: template(board, volume, bytes),
             }),
             Some(it) => (it.bytes < bytes).then_some(JobTask::Grow { name, mib }),
         });
@@ -174,14 +174,11 @@ pub fn is_empty(jobs: &mut PoolRunner<'_>, name: &str) -> bool {
             .is_some_and(|it| figures.used_bytes(pool, it.id) == 0)
 }
 
-/// Whether another guest has a volume of the same name on the board `id`.
+/// Whether another guest has a volume of the same name on the board `id`, or gets one with its pending change.
 fn is_anothers(state: &BoardClusterState, id: BoardId, volume: &Volume) -> bool {
-    state.volumes.all().any(|it| {
-        it.name == volume.name
-            && it.guest != volume.guest
-            && state.has_own_volumes(it.guest)
-            && state.boards_of(it).has(id)
-    })
+    state
+        .all_volumes()
+        .any(|it| it.name == volume.name && it.guest != volume.guest && state.boards_of(it).has(id))
 }
 
 /// See [`AgentHost::replica_footprint`](cluster_proto::agent::AgentHost::replica_footprint).
@@ -197,9 +194,7 @@ pub fn footprint_mib(
         let Some(dataset) = pool.find(&volume.name) else {
             continue;
         };
-        let template = state
-            .volume_options(volume)
-            .and_then(|it| it.template.as_deref());
+        let template = volume.options.template.as_deref();
         let template = template.and_then(|it| find(pool, Role::Template(it)));
         match dataset.properties.kind {
             // A new copy starts as a clone of the template.
@@ -275,13 +270,8 @@ pub fn trial_volumes(pool: &Pool, state: &BoardClusterState, id: BoardId) -> Vec
 }
 
 /// The volume's template, if this pool has it and it fits into `bytes`. A copy that starts from there shares its space.
-fn template(
-    board: &Context<impl DiskDriver>,
-    state: &BoardClusterState,
-    volume: &Volume,
-    bytes: u64,
-) -> Option<Origin> {
-    let name = state.volume_options(volume)?.template.clone()?;
+fn template(board: &Context<impl DiskDriver>, volume: &Volume, bytes: u64) -> Option<Origin> {
+    let name = volume.options.template.clone()?;
     let fits = size(find(board.pool.lock()?.pool(), Role::Template(&name))?) <= bytes;
     fits.then_some(Origin::Template { name })
 }

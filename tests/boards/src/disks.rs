@@ -173,8 +173,9 @@ impl Boards {
     #[must_use]
     pub fn drive(&self, guest: &str) -> Drive {
         self.state(|state| {
-            let found = state.guests().find(|it| it.2.spec.name == guest);
-            Drive::with_mac(found.expect("the guest exists").2.spec.mac, 0)
+            let found = state.guests().find(|it| it.2.name == guest);
+            let definition = state.definition(found.expect("the guest exists").0);
+            Drive::with_mac(definition.macs().next().unwrap_or_default(), 0)
         })
     }
 

@@ -22,7 +22,7 @@ fuzz_target!(|bodies: Vec<&[u8]>| {
     let records = Vec::from_iter([&identity[..]].into_iter().chain(bodies).map(seal));
     let mut records = records.iter().map(Vec::as_slice);
     let mut state = Box::new(State::new());
-    match read_records(&mut records, BoardId(0), &mut state) {
+    match read_records(&mut records, BoardId(0), None, &mut state) {
         Ok(Some(position)) => assert_eq!(position.index, state.index),
         Ok(None) | Err(_) => assert!(*state == State::new()),
     }

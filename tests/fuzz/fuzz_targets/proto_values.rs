@@ -11,7 +11,7 @@ use cluster_proto::service::jobs::JobRequest;
 use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
 use cluster_proto::service::media;
 use cluster_proto::state::ClusterState;
-use cluster_proto::state::types::{Entry, Membership};
+use cluster_proto::state::types::{Draft, Entry, Membership};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
 use cluster_proto::wire::message::{Message, read_echoes, read_entries};
 use libfuzzer_sys::fuzz_target;
@@ -23,7 +23,7 @@ thread_local! {
 fn same<T: Wire>(data: &[u8]) {
     let mut from = Reader::new(data);
     if let Ok(value) = T::get(&mut from) {
-        let mut buffer = [0; 2_048];
+        let mut buffer = vec![0; data.len()];
         let mut to = Writer::new(&mut buffer);
         assert!(value.put(&mut to).is_ok());
         assert_eq!(
@@ -51,6 +51,7 @@ fuzz_target!(|data: &[u8]| {
         assert_eq!(buffer, data, "one service message has one encoding");
     }
     same::<Entry>(body);
+    same::<Draft>(body);
     same::<Membership>(body);
     same::<BoardLoad>(body);
     same::<LoadHistories>(body);

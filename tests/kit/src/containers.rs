@@ -25,7 +25,7 @@ pub(crate) struct Containers {
 impl Host<'_> {
     /// Starts the init of a guest, if it is a container guest.
     pub fn start_container(&mut self, guest: GuestId, name: &str, state: &FullState) {
-        if let Some(digest) = state.container_settings(guest) {
+        if let Some(digest) = state.definition(guest).container_settings() {
             let disk = self
                 .board
                 .images

@@ -105,7 +105,7 @@ impl Disk {
         guest: GuestId,
         here: BoardId,
     ) -> Result<(), Reason> {
-        let volumes = state.volumes.iter().flatten();
+        let volumes = state.all_volumes();
         let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
         let names: Vec<_> = its.map(|it| it.name.to_string()).collect();
         if !names.iter().all(|name| self.volumes.contains_key(name)) {

@@ -154,9 +154,9 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         arrived: Option<MigrationId>,
         state: &FullState,
     ) -> Result<(), Reason> {
-        let spec = &state.guest(guest).expect("a known guest").spec;
+        let name = &state.guest(guest).expect("a known guest").name;
         assert!(
-            arrived.is_some() || self.has_image(&spec.kernel),
+            arrived.is_some() || self.has_image(&state.definition(guest).kernel),
             "a guest is started without its kernel"
         );
         if self.script.is_busy {
@@ -178,11 +178,8 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         };
         let before = self.board.guests.insert(guest, copy);
         assert!(before.is_none(), "a guest is started twice");
-        self.script
-            .switches
-            .names
-            .insert(guest, spec.name.to_string());
-        self.start_container(guest, &spec.name, state);
+        self.script.switches.names.insert(guest, name.to_string());
+        self.start_container(guest, name, state);
         self.board.started.push((guest, epoch));
         self.board.events.push_back(Local::Started { guest, epoch });
         Ok(())

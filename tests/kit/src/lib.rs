@@ -22,6 +22,7 @@ mod cluster;
 mod compose;
 mod containers;
 mod disk;
+mod drafts;
 mod export;
 mod host;
 mod images;
@@ -48,6 +49,7 @@ pub use board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 pub use cluster::Cluster;
 pub use compose::FakeCompose;
 pub use disk::{Disk, Pool, Snapshot, Volume};
+pub use drafts::{add_volume, change_of, commit, create, redefine, revise, volume};
 pub use images::truncated_qcow2;
 pub use import::imported_id;
 pub use init::{CommandResult, FakeCommand, FakeContainer, FakeInit};
@@ -59,7 +61,7 @@ pub use script::{
     CONSOLE_OUTPUT, Consoles, Migrations, PowerButton, Resync, Script, Standbys, Switches,
 };
 pub use shared::{SharedCluster, Socket};
-pub use spec::{BoardSpec, KEY, NAME, example_kernel, guest_spec, image_of};
+pub use spec::{BoardSpec, KEY, NAME, example_kernel, image_of, new_guest};
 pub use udp::UdpCluster;
 
 /// An agent with the capacities of a real board.

@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet, Incarnation};
 use cluster_proto::initial_state::initial_state;
 use cluster_proto::node::{FrameKey, Setup};
 use cluster_proto::package::Package;
-use cluster_proto::state::types::{Board, Capacity, ClusterSettings, Digest, GuestSpec, Image};
+use cluster_proto::state::types::{Board, Capacity, ClusterSettings, Digest, Image, NewGuest};
 use sha2::Digest as _;
 
 use crate::FullState;
@@ -39,12 +39,10 @@ pub fn example_kernel() -> (Digest, Vec<u8>) {
 
 /// A guest with one vCPU and 64 MiB.
 #[must_use]
-pub fn guest_spec(name: &str, kernel: Digest) -> GuestSpec {
-    GuestSpec {
-        priority: 100,
-        kernel,
-        ..GuestSpec::new(name.try_into().expect("a short name"), 64)
-    }
+pub fn new_guest(name: &str, kernel: Digest) -> NewGuest {
+    let mut guest = NewGuest::new(name.try_into().expect("a short name"), 64);
+    (guest.settings.priority, guest.definition.kernel) = (100, kernel);
+    guest
 }
 
 /// Everything that a board has when it is switched on.
@@ -118,9 +116,9 @@ impl BoardSpec {
             .images
             .push(Image { digest, size, held })
             .expect("a free slot");
-        let mut web = guest_spec("web", digest);
+        let mut web = new_guest("web", digest);
         if !held.has(BoardId(0)) {
-            web.allowed = BoardSet::of(BoardId(0));
+            web.settings.allowed = BoardSet::of(BoardId(0));
         }
         state.create_guest(&web).expect("a free slot");
         let spec = |board: BoardId| Self {

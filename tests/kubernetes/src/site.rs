@@ -86,17 +86,13 @@ impl FakeSite {
     pub fn guest(&self, name: &str) -> Option<GuestId> {
         let cluster = self.cluster.lock();
         let mut guests = cluster.state().guests();
-        guests.find(|it| it.2.spec.name == name).map(|it| it.0)
+        guests.find(|it| it.2.name == name).map(|it| it.0)
     }
 
     /// The board that executes that guest, whatever the cluster state says about it.
     pub fn host(&self, name: &str) -> Option<usize> {
         let cluster = self.cluster.lock();
-        let guest = cluster
-            .state()
-            .guests()
-            .find(|it| it.2.spec.name == name)?
-            .0;
+        let guest = cluster.state().guests().find(|it| it.2.name == name)?.0;
         cluster
             .running()
             .find(|it| cluster.boards[*it].guests.contains_key(&guest))

@@ -53,8 +53,11 @@ pub fn database(fleet: &Fleet, site: &str, memory: &str) -> Value {
 pub fn machine(fleet: &Fleet, site: &str, guest: &str) -> (u32, [u8; 6]) {
     let id = fleet.sites[site].guest(guest).expect("the guest");
     let cluster = fleet.sites[site].cluster.lock();
-    let spec = &cluster.state().guest(id).expect("the guest").spec;
-    (spec.memory_mib, spec.mac)
+    let definition = cluster.state().definition(id);
+    (
+        definition.memory_mib,
+        definition.macs().next().unwrap_or_default(),
+    )
 }
 
 #[track_caller]

@@ -70,12 +70,7 @@ fn a_guest_is_made_changed_moved_and_deleted_though_no_operator_lives_long() {
     };
     let names = |fleet: &Fleet, site: &str| {
         let cluster = fleet.sites[site].cluster.lock();
-        Vec::from_iter(
-            cluster
-                .state()
-                .guests()
-                .map(|it| it.2.spec.name.to_string()),
-        )
+        Vec::from_iter(cluster.state().guests().map(|it| it.2.name.to_string()))
     };
 
     fleet.apply(&database(&fleet, "oslo", "16Mi"));

@@ -1,9 +1,7 @@
 //! Which guests and boards exist, read from the boards' memory and not through the tool.
 
 use cluster_proto::ids::{BoardSet, Index};
-use cluster_proto::state::types::{
-    Digest, EventKind, Phase, Reason, SUCCESSOR_SUFFIX, VolumeKind, Wanted,
-};
+use cluster_proto::state::types::{Digest, EventKind, Phase, Reason, VolumeKind, Wanted};
 use test_boards::Drive;
 
 use crate::rack;
@@ -84,8 +82,8 @@ impl Facts {
                 };
                 let (mut guests, mut ephemeral_guests) = (Vec::new(), Vec::new());
                 for (id, _, guest) in state.guests() {
-                    let is_hidden =
-                        guest.spec.name.ends_with(SUCCESSOR_SUFFIX) || state.is_template(id);
+                    let definition = state.definition(id);
+                    let mac = definition.macs().next().unwrap_or_default();
                     let mut volumes = Vec::new();
                     let mut boards = BoardSet(0);
                     for (disk, volume) in (0..).zip(state.volumes_of(id)) {
@@ -95,15 +93,15 @@ impl Facts {
                             boards = state.boards_of(volume);
                             volumes.push(Volume {
                                 name: volume.name.to_string(),
-                                drive: Drive::with_mac(guest.spec.mac, disk),
+                                drive: Drive::with_mac(mac, disk),
                             });
                         }
                     }
-                    if is_hidden || state.group_of(id).is_some() {
+                    if state.is_template(id) || state.group_of(id).is_some() {
                         continue;
                     }
                     if volumes.is_empty() {
-                        ephemeral_guests.push((guest.spec.name.to_string(), guest.spec.mac));
+                        ephemeral_guests.push((guest.name.to_string(), mac));
                         continue;
                     }
                     let image = state
@@ -117,17 +115,17 @@ impl Facts {
                         .filter(|it| (it.what, it.reason) == (EventKind::Left, Reason::ShutDown));
                     let owner = (guest.phase == Phase::Running).then_some(guest.owner);
                     guests.push(Guest {
-                        name: guest.spec.name.to_string(),
-                        mac: guest.spec.mac,
+                        name: guest.name.to_string(),
+                        mac,
                         is_wanted: guest.wanted == Wanted::Running,
                         owner: numbers(owner.into_iter().collect()).pop(),
-                        has_pending_changes: state.successor(id).is_some(),
+                        has_pending_changes: state.pending(id).is_some(),
                         is_container: state.is_container(id),
                         image: image.map(|it| it.1.to_owned()),
-                        init: guest.spec.initrd,
+                        init: definition.initrd,
                         asked_at: requests.map(|it| it.index).max(),
                         shut_down_at: shutdowns.map(|it| it.index).max(),
-                        nics: 1 + state.device_spec(id).map_or(0, |it| it.cards.len()),
+                        nics: definition.nics.len(),
                         volumes,
                         boards: numbers(boards),
                         replace_after_s: state.replicas(id).map(|it| it.rules.replace_after_s),
@@ -167,7 +165,7 @@ pub fn print_for_diagnosis() {
         }
         rack.boards.state(|state| {
             for (id, _, guest) in state.guests() {
-                let (name, keeper) = (&guest.spec.name, state.keeper(id));
+                let (name, keeper) = (&guest.name, state.keeper(id));
                 let volumes = Vec::from_iter(state.volumes_of(id).map(|it| it.name.as_str()));
                 println!(
                     "guest {id} is {name}: {:?} on {}, wanted {:?}, keeper {keeper:?}, {volumes:?}, {:?}",

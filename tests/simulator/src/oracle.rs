@@ -505,7 +505,7 @@ fn note(command: &Command, stats: &mut Stats) {
         Command::Send { .. } => stats.see("drained_live"),
         Command::Hand { .. } => stats.see("hand_over"),
         Command::Operate {
-            operation: Operation::CreateGuest { .. },
+            operation: Operation::Commit { .. },
             ..
         } => stats.see("guest_created"),
         Command::Operate {

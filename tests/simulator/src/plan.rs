@@ -141,9 +141,7 @@ fn operation(dice: &mut Dice, boards: usize) -> Operation {
             downtime: None,
         },
         5 => Operation::Disarm { board, on },
-        6 => Operation::CreateGuest {
-            spec: World::spec(dice.below(6) as u8),
-        },
+        6 => test_kit::create(World::new_guest(dice.below(6) as u8)),
         _ => Operation::DeleteGuest { guest },
     }
 }

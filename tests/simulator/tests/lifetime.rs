@@ -101,8 +101,8 @@ fn shrink(world: &mut World, boards: u8) -> Played {
 }
 
 fn make_guest(world: &mut World) -> Played {
-    let spec = World::spec(2);
-    order(world, &Operation::CreateGuest { spec }, |world, leads| {
+    let create = test_kit::create(World::new_guest(2));
+    order(world, &create, |world, leads| {
         world.machines[leads]
             .node
             .cluster_state()

@@ -1,7 +1,7 @@
 //! Where guests are started and moved to while a board is away that nobody is to replace.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{GuestSpec, Operation, Origin, Phase};
+use cluster_proto::state::types::{Operation, Origin, Phase};
 use simulator::campaign::design;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -187,11 +187,9 @@ fn a_guest_with_more_cpus_than_any_board_has_cores_runs() -> Result<(), Violatio
     const WIDE: u16 = 2;
     for seed in 1..=SEEDS {
         let mut world = cluster(3, false, seed)?;
-        let spec = GuestSpec {
-            vcpus: 8,
-            ..World::spec(WIDE as u8)
-        };
-        order(&mut world, Operation::CreateGuest { spec })?;
+        let mut wide = World::new_guest(WIDE as u8);
+        wide.definition.vcpus = 8;
+        order(&mut world, test_kit::create(wide))?;
         assert!(runs_within(BOUND, &mut world, WIDE, |_| true)?);
         let first = owner(&world, WIDE);
         world.crash(first);

@@ -1,6 +1,5 @@
 //! What races the fence of a protected guest's owner, and the deliberate faults that such races show.
 
-use cluster_proto::ids::BoardId;
 use cluster_proto::node::Mutation;
 use cluster_proto::replication::fault::{self, Fault};
 use cluster_proto::state::types::{
@@ -8,6 +7,7 @@ use cluster_proto::state::types::{
 };
 use cluster_proto::timing::Timing;
 use simulator::campaign::heal;
+use simulator::plan::leader;
 use simulator::world::{InjectedBug, World};
 
 use crate::protection::{
@@ -20,17 +20,15 @@ fn replicate(world: &mut World) -> Held {
         guest: GUEST,
         wanted,
     };
-    let name = "data".try_into().expect("short");
     let volume = Volume {
-        name,
-        guest: GUEST,
-        kind: VolumeKind::Replicated,
-        board: BoardId(1),
         size_mib: 1,
-        image: [0; 32],
+        ..test_kit::volume("data", VolumeKind::Replicated, 1)
     };
     settle(world, want(Wanted::Stopped))?;
-    settle(world, Operation::CreateVolume { volume })?;
+    let state = world.machines[leader(world).expect("a leader")]
+        .node
+        .cluster_state();
+    settle(world, test_kit::add_volume(state, GUEST, volume))?;
     settle(world, want(Wanted::Running))?;
     world.ask_for_set(1, GUEST, &[1, 2])
 }

@@ -6,7 +6,7 @@ use cluster_proto::state::types::{Group, GroupSpec, Operation};
 use simulator::campaign::{heal, run};
 use simulator::oracle::Violation;
 use simulator::plan::leader;
-use simulator::services::plan::{GROUP, MEMBERS, TEMPLATE, drop_anti_affinity, group, service};
+use simulator::services::plan::{GROUP, MEMBERS, ORIGINAL, drop_anti_affinity, group, service};
 use simulator::services::{RARE, design, run_seed, settle};
 use simulator::stats::Stats;
 use simulator::steps::three_boards;
@@ -51,9 +51,16 @@ fn a_corrected_template_lets_a_roll_finish() {
     assert!(failure.is_none(), "{failure:#?}");
 }
 
+/// In this run a displaced member turns out to have no power button, and the entry that ends it lets a roll retire it.
+#[test]
+fn a_roll_may_retire_a_member_whose_plug_is_pulled() {
+    let (_, failure) = run_seed(370);
+    assert!(failure.is_none(), "{failure:#?}");
+}
+
 #[test]
 fn a_protected_member_fails_over_during_a_roll() {
-    for (seed, case) in [(7, "stopping_at_takeover"), (21, "draining_at_takeover")] {
+    for (seed, case) in [(7, "stopping_at_takeover"), (441, "draining_at_takeover")] {
         let (stats, failure) = run_seed(seed);
         assert!(failure.is_none(), "{failure:#?}");
         assert!(stats.seen.contains_key(case), "seed {seed} misses {case}");
@@ -86,7 +93,7 @@ impl Cluster {
         cluster.order(drop_anti_affinity())?;
         cluster.order(Operation::CreateGroup {
             spec,
-            template: TEMPLATE,
+            original: ORIGINAL,
         })?;
         cluster.order(Operation::CreateService {
             spec: service(0, 50, MEMBERS),
@@ -136,7 +143,7 @@ impl Cluster {
         self.order(Operation::UpdateGroup {
             group: GROUP,
             spec: group(size, size),
-            template: None,
+            original: None,
         })
     }
 

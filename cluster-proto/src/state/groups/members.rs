@@ -10,9 +10,11 @@ use crate::limits::GROUP_SIZE_MAX;
 use crate::state::ClusterState;
 use crate::state::addresses::NicAddress;
 use crate::state::events::EventKind;
+use crate::state::guest::GuestSettings;
 use crate::state::machine_options::PowerOffAction;
-use crate::state::options::{GuestOptions, Manager};
-use crate::state::records::{Guest, Name, Reason, Volume, Wanted};
+use crate::state::manager::Manager;
+use crate::state::records::{Name, Reason, Wanted};
+use crate::values::devices::Mac;
 
 /// Steps of one group for one log entry, at most: enough to retire, remove and replace every member.
 const MAX_STEPS: usize = 3 * (GROUP_SIZE_MAX as usize + 1) + 1;
@@ -30,11 +32,11 @@ pub(super) fn member_name(group: &str, number: u8) -> Name {
 
 /// The original's MAC address makes the result differ between clusters and NICs, and the name between members. A
 /// member that is created again gets the same address, so that neighbours' ARP caches stay right.
-fn derive_mac(original: [u8; 6], name: &str) -> [u8; 6] {
-    let seeds = [fnv1a(name.as_bytes()), fnv1a(&original)].map(u64::to_le_bytes);
+fn derive_mac(original: Mac, name: &str) -> Mac {
+    let seeds = [fnv1a(name.as_bytes()), fnv1a(&original.octets())].map(u64::to_le_bytes);
     let mut mac = [MAC_FIRST_BYTE; 6];
     mac[1..].copy_from_slice(&fnv1a(seeds.as_flattened()).to_be_bytes()[..5]);
-    mac
+    Mac::new(mac).unwrap_or(original)
 }
 
 /// A member's UUID, which like its MAC addresses depends only on the original's and on its name.
@@ -102,8 +104,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let group = self.group(id)?;
         let mut names =
             (1..=LAST_NUMBER).map(|number| (number, member_name(&group.spec.name, number)));
-        let (number, name) =
-            names.find(|(_, name)| self.guests().all(|it| it.2.spec.name != *name))?;
+        let (number, name) = names.find(|(_, name)| self.guests().all(|it| it.2.name != *name))?;
         let address = self.free_address(group, number - 1);
         let volumes = self
             .boards_for_member(group)
@@ -112,9 +113,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if let Some((boards, rules)) = volumes {
             self.give_volumes(member, boards, rules);
         }
-        self.options[member.at()]
-            .addresses
-            .extend(address.map(Some));
+        if let Some(nic) = self.definition_mut(member)?.nics.first_mut() {
+            nic.address = address;
+        }
         self.group_mut(id)?.members.set(member, true);
         self.record_member_event(EventKind::MemberAdded, member);
         Some(())
@@ -133,11 +134,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    fn free_guest_slots(&self) -> GuestSet {
-        let slots = GuestSet::ALL.iter().take(G);
-        slots.filter(|id| self.guest(*id).is_none()).collect()
-    }
-
     /// True if the tables of guests and volumes can hold `copies` copies of `original` once `leaving` is removed.
     pub(super) fn has_slots_for(
         &self,
@@ -145,9 +141,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         original: GuestId,
         leaving: Option<GuestId>,
     ) -> bool {
-        let volumes_of = |guest| self.volumes_of(guest).count();
-        let free_volumes = D.saturating_sub(self.volumes.all().count());
-        copies <= self.free_guest_slots().len() + usize::from(leaving.is_some())
+        let volumes_of = |guest| self.volumes_of(guest).len();
+        let free_volumes = self.free_volume_slots();
+        copies <= self.free_definition_slots() + usize::from(leaving.is_some())
             && copies * volumes_of(original) <= free_volumes + leaving.map_or(0, volumes_of)
     }
 
@@ -160,65 +156,27 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         name: Name,
         wanted: Wanted,
     ) -> Option<GuestId> {
-        let id = self.free_guest_slots().iter().next();
-        let id = id.filter(|_| self.has_slots_for(1, original, None))?;
-        let mut machine = self.machine_options(original);
-        if machine.uuid != [0; 16] {
-            machine.uuid = derive_uuid(machine.uuid, &name);
+        self.has_slots_for(1, original, None).then_some(())?;
+        let mut definition = self.definition(original).clone();
+        if definition.machine.uuid != [0; 16] {
+            definition.machine.uuid = derive_uuid(definition.machine.uuid, &name);
         }
-        let [from, to] = self
-            .guests
-            .get_disjoint_mut([original.at(), id.at()])
-            .ok()?;
-        let [from_extensions, extensions] = self
-            .extensions
-            .get_disjoint_mut([original.at(), id.at()])
-            .ok()?;
-        let from = from.guest.as_ref()?;
-        let guest = to.guest.insert(Guest::new(&from.spec));
-        (guest.wanted, guest.spec.wanted, guest.share) = (wanted, wanted, from.share);
-        extensions.devices.clone_from(&from_extensions.devices);
-        (extensions.limits, extensions.stay) = (from_extensions.limits, from_extensions.stay);
-        extensions.protection.wanted = from_extensions.protection.wanted;
-        let further = extensions
-            .devices
-            .iter_mut()
-            .flat_map(|device_spec| &mut device_spec.cards);
-        for mac in further
-            .chain([&mut guest.spec.mac])
-            .filter(|it| **it != [0; 6])
-        {
-            *mac = derive_mac(*mac, &name);
+        for nic in &mut definition.nics {
+            (nic.mac, nic.address) = (derive_mac(nic.mac, &name), None);
         }
-        guest.spec.name = name;
-        self.use_guest_slot(id);
-        self.record_creation(id);
-        self.additions[id.at()].stop_timeout = self.additions[original.at()].stop_timeout;
-        self.options[id.at()] = GuestOptions {
-            prefer_apart: self.prefer_apart(original),
-            machine,
-            manager: Manager::Group,
-            volumes: self.options[original.at()].volumes.clone(),
-            ..GuestOptions::NONE
+        definition.described_home = None;
+        let from = self.guest(original)?;
+        let (share, limits, policy) = (from.share, from.limits, from.policy.clone());
+        let protection = from.protection.wanted;
+        let settings = GuestSettings {
+            wanted,
+            ..from.settings
         };
-        self.policies[id.at()] = self.guest_policy(original).clone();
-        // Free slots fill in ascending order, which keeps the order of the disks.
-        for at in 0..D {
-            if let Some(volume) = self.volumes[at]
-                .as_ref()
-                .filter(|it| it.guest == original)
-                .cloned()
-                && let Some(free) = self.free_volume_slot()
-            {
-                self.volumes.insert(
-                    free,
-                    Volume {
-                        guest: id,
-                        ..volume
-                    },
-                );
-            }
-        }
+        let id = self.insert_guest(&name, settings, &definition).ok()?;
+        self.note_new_volumes(&definition);
+        let guest = self.guest_mut(id)?;
+        (guest.share, guest.limits, guest.policy) = (share, limits, policy);
+        (guest.manager, guest.protection.wanted) = (Manager::Group, protection);
         Some(id)
     }
 

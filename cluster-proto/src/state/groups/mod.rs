@@ -11,13 +11,14 @@ pub use plan::GroupObstacle;
 
 use super::ClusterState;
 use super::addresses::{AddressRange, AddressUser};
+use super::creation::NewGuest;
 use super::events::EventKind;
-use super::options::Manager;
-use super::records::{Denied, Name, Phase, Reason, Wanted};
+use super::manager::Manager;
+use super::records::{Denied, Name, Reason, Wanted};
 use super::services::Backends;
-use crate::ids::{GroupId, GuestId, GuestSet};
+use crate::ids::{GroupId, GuestId, GuestSet, Uid};
 use crate::limits::{GROUP_NAME_BYTES, GROUP_SIZE_MAX};
-use crate::wire::codec::{record, tagged};
+use crate::wire::codec::record;
 use members::member_name;
 
 /// The number in a template's name. Members count from 1.
@@ -52,26 +53,18 @@ impl GroupSpec {
     }
 }
 
-tagged! {
-    /// Where a group's template comes from.
-    #[derive(Copy)]
-    Template {
-        /// A stopped guest becomes the template.
-        0 => Adopt {
-            /// The guest.
-            guest: GuestId,
-        },
-        /// The template is a copy of a guest's configuration.
-        1 => Copy {
-            /// The guest, which is left as it is.
-            guest: GuestId,
-        },
-    }
+/// Where a group's template comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Template {
+    /// A guest that was made for this becomes the template.
+    Adopt(GuestId),
+    /// The template is a copy of a guest, which is left as it is.
+    Copy(GuestId),
 }
 
 impl Template {
     fn guest(self) -> GuestId {
-        let (Self::Adopt { guest } | Self::Copy { guest }) = self;
+        let (Self::Adopt(guest) | Self::Copy(guest)) = self;
         guest
     }
 }
@@ -81,6 +74,8 @@ record! {
     Group {
         /// Its definition.
         spec: GroupSpec,
+        /// Its ID.
+        uid: Uid,
         /// The guest of which new members are copies.
         template: GuestId,
         /// How many members it should have now.
@@ -181,21 +176,26 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ///
     /// # Errors
     /// `Invalid`, `Taken` for its name or its template's, `AddressTaken`, `Capacity`; for the template `Unknown`,
-    /// `Running`, and `LocalVolume` if it has a local or replicated volume without a template.
-    pub fn create_group(&mut self, spec: &GroupSpec, template: Template) -> Result<u16, Denied> {
+    /// and `LocalVolume` if it has a local or replicated volume without a template.
+    pub(crate) fn create_group(
+        &mut self,
+        spec: &GroupSpec,
+        template: Template,
+    ) -> Result<u16, Denied> {
         if self.group_named(&spec.name).is_some() {
             return Err(Denied::Taken);
         }
         let free = GroupId::all().find(|id| self.group(*id).is_none());
         let id = free.ok_or(Denied::Capacity)?;
         self.check_group(id, spec, template)?;
-        let copies = usize::from(spec.min) + usize::from(matches!(template, Template::Copy { .. }));
+        let copies = usize::from(spec.min) + usize::from(matches!(template, Template::Copy(_)));
         if !self.has_slots_for(copies, template.guest(), None) {
             return Err(Denied::Capacity);
         }
         let template = self.install_template(&spec.name, template, None)?;
         self.groups[id.at()] = Some(Group {
             spec: spec.clone(),
+            uid: self.new_uid(&spec.name),
             template,
             size: spec.min,
             members: GuestSet::EMPTY,
@@ -211,6 +211,26 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0.into())
     }
 
+    /// Creates or updates a group with a new template, and returns its slot. An error changes nothing.
+    #[inline(never)]
+    pub(super) fn set_group_with_template(
+        &mut self,
+        id: Option<GroupId>,
+        spec: &GroupSpec,
+        template: &NewGuest,
+    ) -> Result<u16, Denied> {
+        let used_slots = self.extra_guest_slots;
+        let guest = self.add_guest(template)?;
+        let outcome = match id {
+            Some(id) => self.update_group(id, spec, Some(Template::Adopt(guest))),
+            None => self.create_group(spec, Template::Adopt(guest)),
+        };
+        outcome.inspect_err(|_| {
+            self.forget_guest(guest);
+            self.extra_guest_slots = used_slots;
+        })
+    }
+
     pub(super) fn update_group(
         &mut self,
         id: GroupId,
@@ -222,11 +242,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .group(id)
             .filter(|it| it.spec.name == spec.name && !it.deleting);
         let former = group.ok_or(Denied::Unknown)?.template;
-        self.check_group(
-            id,
-            spec,
-            template.unwrap_or(Template::Copy { guest: former }),
-        )?;
+        self.check_group(id, spec, template.unwrap_or(Template::Copy(former)))?;
         let current = match template {
             Some(template) => self.install_template(&spec.name, template, Some(former))?,
             None => former,
@@ -285,7 +301,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn check_group(&self, id: GroupId, spec: &GroupSpec, template: Template) -> Result<(), Denied> {
         let source = template.guest();
         self.guest(source).ok_or(Denied::Unknown)?;
-        if !spec.is_valid() || (spec.addresses.is_some() && self.nics(source).next().is_none()) {
+        if !spec.is_valid() || (spec.addresses.is_some() && self.definition(source).nics.is_empty())
+        {
             return Err(Denied::Invalid);
         }
         if self.uncopyable_volume(source).is_some() {
@@ -294,7 +311,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let is_own = |user| match user {
             AddressUser::Group(group) => group == id,
             AddressUser::Guest(guest) => {
-                self.group_of(guest) == Some(id) || template == Template::Adopt { guest }
+                self.group_of(guest) == Some(id) || template == Template::Adopt(guest)
             }
             AddressUser::Service(_) => false,
         };
@@ -314,17 +331,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         former: Option<GuestId>,
     ) -> Result<GuestId, Denied> {
         let name = member_name(group, TEMPLATE_NUMBER);
-        let is_other = |guest| Some(guest) != former && template != Template::Adopt { guest };
-        if self
-            .guests()
-            .any(|it| it.2.spec.name == name && is_other(it.0))
-        {
+        let is_other = |guest| Some(guest) != former && template != Template::Adopt(guest);
+        if self.guests().any(|it| it.2.name == name && is_other(it.0)) {
             return Err(Denied::Taken);
         }
         let rules = self.member_rules(template.guest());
         let id = match template {
-            Template::Adopt { guest } => self.adopt(guest, name)?,
-            Template::Copy { guest } => self
+            Template::Adopt(guest) => self.adopt(guest, name)?,
+            Template::Copy(guest) => self
                 .copy_guest(guest, name, Wanted::Stopped)
                 .ok_or(Denied::Capacity)?,
         };
@@ -338,18 +352,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     fn adopt(&mut self, id: GuestId, name: Name) -> Result<GuestId, Denied> {
-        if self.belongs_to_group(id) || self.is_successor(id) || self.successor(id).is_some() {
-            return Err(Denied::Invalid);
-        }
         let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
-        if guest.phase != Phase::Unowned || guest.wanted != Wanted::Stopped {
-            return Err(Denied::Running);
-        }
-        (guest.spec.name, guest.spec.wanted) = (name, Wanted::Stopped);
-        let options = &mut self.options[id.at()];
-        options.addresses.clear();
-        options.manager = Manager::Group;
-        self.leave_services(id);
+        (guest.name, guest.manager) = (name, Manager::Group);
+        (guest.wanted, guest.settings.wanted) = (Wanted::Stopped, Wanted::Stopped);
+        let nics = self
+            .definition_mut(id)
+            .into_iter()
+            .flat_map(|it| &mut it.nics);
+        nics.for_each(|it| it.address = None);
         Ok(id)
     }
 }

@@ -117,7 +117,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn awaits_container(&self, member: GuestId) -> bool {
         self.guest_check(member)
             .is_some_and(|it| matches!(it.probe, CheckProbe::Container {}))
-            && self.checks[member.at()].verdict != CheckVerdict::Passing {}
+            && self
+                .check_status(member)
+                .is_some_and(|it| it.verdict != CheckVerdict::Passing {})
     }
 
     fn ready(&self, group: &Group) -> GuestSet {
@@ -245,7 +247,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.is_live(id),
                 !group.outdated.has(id),
             ];
-            let name = guest.spec.name.as_str();
+            let name = guest.name.as_str();
             Some((
                 merits,
                 Reverse((crowding(self, id, guest.owner), name.len(), name)),

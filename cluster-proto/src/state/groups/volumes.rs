@@ -6,15 +6,20 @@
 
 use core::fmt::Write as _;
 
+use heapless::Vec;
+
 use super::Group;
 use crate::checksum::fnv1a;
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::placement::{Verdict, fits_somewhere, has_disk_volumes, verdict};
 use crate::state::ClusterState;
+use crate::state::definition::Definition;
 use crate::state::disks::BoardDisks;
-use crate::state::records::{NO_IMAGE, Name, Phase, Reason, Volume, VolumeKind, Wanted};
+use crate::state::records::{NO_IMAGE, Name, Phase, Reason, Wanted};
 use crate::state::replica_rules::ReplicaRules;
-use crate::state::replicas::Replicas;
+use crate::state::replicas::{ReplicaPlan, Replicas};
+use crate::state::volumes::{Volume, VolumeKind};
+use crate::values::devices::MAX_GUEST_DISKS;
 
 /// The end of a member's volume's name: a hyphen and eight hexadecimal digits.
 const SUFFIX_BYTES: usize = 9;
@@ -43,25 +48,37 @@ fn volume_name(member: &str, volume: &str, suffix: u32) -> Name {
     name
 }
 
-impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+impl Definition {
     fn can_create_for_member(&self, volume: &Volume) -> bool {
-        self.volume_template(volume).is_some() || self.is_variables_volume(volume)
+        volume.options.template.is_some() || self.is_variables_volume(volume)
     }
 
     fn is_placeholder(&self, volume: &Volume) -> bool {
-        volume.kind == VolumeKind::Ephemeral
-            && volume.image == NO_IMAGE
-            && self.can_create_for_member(volume)
+        !volume.is_stored() && volume.image == NO_IMAGE && self.can_create_for_member(volume)
     }
+}
 
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// How members that are copies of guest `id` keep their volumes, if they get any. One copy means local volumes.
     #[must_use]
     pub fn member_rules(&self, id: GuestId) -> Option<ReplicaRules> {
-        let rules = self.extensions.get(id.at())?.replicas.rules;
-        if self.replicas(id).is_some() || self.volumes_of(id).any(|it| self.is_placeholder(it)) {
-            return Some(rules);
+        self.volume_rules(id, self.definition(id))
+    }
+
+    /// How the volumes of a guest's present or pending `definition` are kept, if it has any, or placeholders for them.
+    #[must_use]
+    pub fn volume_rules(&self, id: GuestId, definition: &Definition) -> Option<ReplicaRules> {
+        if let Some(plan) = self.replica_plan(id, definition) {
+            return Some(plan.rules);
         }
-        has_disk_volumes(self, id).then_some(ReplicaRules {
+        if definition
+            .volumes
+            .iter()
+            .any(|it| definition.is_placeholder(it))
+        {
+            return Some(self.guest(id)?.replicas.rules);
+        }
+        definition.local_board().map(|_| ReplicaRules {
             copies: 1,
             ..ReplicaRules::DEFAULT
         })
@@ -70,22 +87,27 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A volume that keeps a group from copying guest `id`: it is on a disk, and has no template.
     #[must_use]
     pub fn uncopyable_volume(&self, id: GuestId) -> Option<&Volume> {
-        self.volumes_of(id)
-            .find(|it| it.kind != VolumeKind::Ephemeral && !self.can_create_for_member(it))
+        let definition = self.definition(id);
+        definition
+            .stored()
+            .find(|it| !definition.can_create_for_member(it))
     }
 
     /// Turns the volumes of the guest that a group copies into placeholders.
     pub(super) fn make_placeholders(&mut self, id: GuestId, rules: ReplicaRules) {
-        self.extensions[id.at()].replicas = Replicas {
+        let replicas = Replicas {
             rules,
             ..Replicas::NONE
         };
-        let volumes = self.volumes.iter_mut().flatten();
-        for volume in volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral) {
+        self.update(id, |it| it.replicas = replicas);
+        let volumes = self
+            .definition_mut(id)
+            .into_iter()
+            .flat_map(|it| &mut it.volumes);
+        for volume in volumes.filter(|it| it.is_stored()) {
             (volume.kind, volume.board, volume.image) =
                 (VolumeKind::Ephemeral, BoardId(0), NO_IMAGE);
         }
-        self.volumes.reindex();
     }
 
     /// True unless something is known against new volumes on `board`. A new cluster knows nothing yet.
@@ -121,7 +143,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[inline(never)]
     pub(super) fn boards_for_member(&self, group: &Group) -> Option<VolumeBoards> {
         let copies = self.member_rules(group.template)?.copies;
-        let allowed = self.guest(group.template)?.spec.allowed;
+        let allowed = self.guest(group.template)?.settings.allowed;
         let mut chosen: Option<VolumeBoards> = None;
         for _ in 0..copies {
             let taken = chosen.map_or(BoardSet(0), |it| it.all);
@@ -190,58 +212,44 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         } else {
             VolumeKind::Replicated
         };
+        let plan = ReplicaPlan {
+            boards: boards.all,
+            first: boards.first,
+            rules,
+        };
+        let Some(guest) = self.guest_mut(member) else {
+            return;
+        };
         if kind == VolumeKind::Replicated {
-            self.extensions[member.at()].replicas = Replicas {
-                boards: boards.all,
-                first: boards.first,
-                rules,
-                ..Replicas::NONE
-            };
+            guest.replicas = Replicas::planned(plan);
         }
-        for at in 0..D {
-            if let Some(volume) = self.volumes[at]
-                .as_ref()
-                .filter(|it| it.guest == member && self.is_placeholder(it))
-                && let Some(guest) = self.guest(member)
-            {
-                let template = self.volume_template(volume).unwrap_or(&volume.name);
-                // A cluster that is founded again repeats log positions, but not the time of day.
-                let time = self.timestamps.iter().last().map_or(0, |it| it.at);
-                let [of_guest, of_volume, of_template] =
-                    [&guest.spec.name, &volume.name, template].map(|it| fnv1a(it.as_bytes()));
+        let (uid, name) = (guest.uid(), guest.name.clone());
+        self.volumes_added_at = self.index;
+        let Some(definition) = self.definition_mut(member) else {
+            return;
+        };
+        for at in 0..definition.volumes.len() {
+            if definition.is_placeholder(&definition.volumes[at]) {
+                let volume = &mut definition.volumes[at];
+                let template = volume.options.template.as_ref().unwrap_or(&volume.name);
                 let seeds = [
-                    self.index.0,
-                    self.term.0,
-                    time,
-                    of_guest,
-                    of_volume,
-                    of_template,
+                    uid.0,
+                    fnv1a(volume.name.as_bytes()),
+                    fnv1a(template.as_bytes()),
                 ];
-                let suffix =
-                    (fnv1a(seeds.map(u64::to_le_bytes).as_flattened()) >> u32::BITS) as u32;
-                let name = volume_name(&guest.spec.name, &volume.name, suffix);
-                self.volumes.insert(
-                    at,
-                    Volume {
-                        name,
-                        kind,
-                        board: boards.first,
-                        ..*volume
-                    },
-                );
+                let suffix = fnv1a(seeds.map(u64::to_le_bytes).as_flattened()) >> u32::BITS;
+                volume.name = volume_name(&name, &volume.name, suffix as u32);
+                (volume.kind, volume.board) = (kind, boards.first);
             }
         }
     }
 
     /// Tells the boards to delete the volumes of a member that its group removes.
     pub(super) fn discard_volumes(&mut self, member: GuestId) {
-        for volume in self
-            .volumes
-            .of(member)
-            .filter(|it| it.kind != VolumeKind::Ephemeral)
-        {
-            self.discarded.push(fnv1a(volume.name.as_bytes()));
-        }
+        let stored = self.definition(member).stored();
+        let hashes: Vec<u64, MAX_GUEST_DISKS> =
+            stored.map(|it| fnv1a(it.name.as_bytes())).collect();
+        hashes.into_iter().for_each(|it| self.discarded.push(it));
     }
 
     /// A former member's volume that a guest takes over must outlive that guest, like any other.
@@ -258,6 +266,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn is_discarded(&self, name: &str) -> bool {
         let hash = fnv1a(name.as_bytes());
-        self.discarded.iter().any(|it| *it == hash) && self.volumes.all().all(|it| it.name != name)
+        self.discarded.iter().any(|it| *it == hash) && self.all_volumes().all(|it| it.name != name)
     }
 }

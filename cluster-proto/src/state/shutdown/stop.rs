@@ -14,8 +14,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// How long a guest may take to shut down when the cluster stops it by itself, in seconds.
     #[must_use]
     pub fn stop_timeout_s(&self, id: GuestId) -> u16 {
-        let own = self.additions.get(id.at()).map_or(0, |it| it.stop_timeout);
-        own.max(SHUTDOWN_GRACE_S)
+        self.definition(id).stop_timeout_s.max(SHUTDOWN_GRACE_S)
     }
 
     /// Applies [`Operation::SetStopTimeout`](crate::state::types::Operation::SetStopTimeout).
@@ -24,11 +23,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         id: GuestId,
         timeout_s: u16,
     ) -> Result<u16, Denied> {
-        self.guest(id).ok_or(Denied::Unknown)?;
+        let definition = self.definition_mut(id).ok_or(Denied::Unknown)?;
         if timeout_s > SHUTDOWN_TIMEOUT_MAX_S {
             return Err(Denied::Invalid);
         }
-        self.additions[id.at()].stop_timeout = timeout_s;
+        definition.stop_timeout_s = timeout_s;
+        // A pending definition that was converted from an earlier release has none of its own.
+        if let Some(pending) = self.pending_mut(id).filter(|it| it.stop_timeout_s == 0) {
+            pending.stop_timeout_s = timeout_s;
+        }
         Ok(id.0)
     }
 

@@ -5,11 +5,10 @@ use std::net::Ipv4Addr;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{Backing, BoardNumber, Guest, Image, NicRules, Priority};
 use cluster_proto::state::types::{
-    GuestPolicy, Manager, Operation, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
+    GuestPolicy, Manager, NewGuest, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
 };
-use hearth_client::submit::rehearse;
 use hearth_client::toolkit::creation::{
-    GuestEntry, Purpose, assume_image, detach, new_identity, random_mac, replace_addresses,
+    GuestEntry, assume_image, detach, new_identity, random_mac, rehearse_guest, replace_addresses,
 };
 use hearth_client::toolkit::volumes::{ChosenBoards, hosts};
 use hearth_client::volumes::volume_name;
@@ -221,19 +220,20 @@ impl Blueprint {
     }
 
     /// Adds it to a private copy of the cluster state, which may lack its images.
-    pub fn rehearse(&self, state: &mut FullClusterState, purpose: Purpose) -> Result<GuestId> {
+    pub fn rehearse(&self, state: &mut FullClusterState) -> Result<GuestId> {
         for image in images_of(&self.guest).filter_map(|it| self.images.get(usize::from(it.0))) {
             assume_image(state, image);
         }
-        self.submit(&mut |it| rehearse(state, it), purpose)
+        rehearse_guest(state, self.build()?)
     }
 
-    /// Adds it to a cluster state.
-    pub fn submit(
-        &self,
-        submit: &mut dyn FnMut(Operation) -> Result<u16>,
-        purpose: Purpose,
-    ) -> Result<GuestId> {
+    /// It as a group's template.
+    pub fn build_template(&self) -> Result<NewGuest> {
+        self.entry(self.options.clone()).build_stopped()
+    }
+
+    /// It as a stopped guest.
+    pub fn build(&self) -> Result<NewGuest> {
         let is_single_copy_chosen = self.options.iter().any(|it| it.is_single_copy_chosen);
         let options = |disk: &cluster_proto::manifest::Disk| {
             let mut volumes = self.volumes.iter();
@@ -246,29 +246,23 @@ impl Blueprint {
                 ..VolumeOptions::default()
             }
         };
-        let has_options = |it: &PlannedVolume| it.is_thin || it.template.is_some();
-        let volume_options = match purpose {
-            Purpose::Template => self.options.clone(),
-            _ if is_single_copy_chosen || self.volumes.iter().any(has_options) => {
-                self.guest.disks.iter().map(options).collect()
-            }
-            _ => VolumeOptionList::new(),
-        };
-        let entry = GuestEntry {
+        self.entry(self.guest.disks.iter().map(options).collect())
+            .build_stopped()
+    }
+
+    fn entry(&self, volume_options: VolumeOptionList) -> GuestEntry<'_> {
+        GuestEntry {
             guest: &self.guest,
             images: self.images.iter().map(|it| it.digest.0).collect(),
             boards: self.replica_boards.map(|all| ChosenBoards {
                 home: BoardId(self.guest.first_board().0),
                 all,
             }),
-            manager: match purpose {
-                Purpose::Template => Manager::File,
-                _ => self.manager,
-            },
+            manager: self.manager,
             volume_options,
             policy: self.policy.clone(),
-        };
-        entry.submit(submit, purpose)
+            stop_timeout_s: 0,
+        }
     }
 }
 
@@ -276,7 +270,7 @@ impl Blueprint {
 fn is_shared_now(guest: &Guest, volume: &str, view: &ClusterView) -> bool {
     let disks = guest.disks.iter();
     let mut disks = disks.filter(|it| volume_of(&it.backing) == Some(volume));
-    let all = view.state.volumes.iter().flatten();
+    let all = view.state.all_volumes();
     let mut users = all.filter(|it| it.name == volume && it.kind == VolumeKind::Local);
     disks.all(|it| it.read_only) && users.any(|it| view.guest_name(it.guest) != guest.name.as_str())
 }

@@ -66,7 +66,7 @@ impl InPlace {
             Err(_) => return Ok(None),
             Ok(current) => current,
         };
-        if state.successor(guest.guest).is_some() {
+        if state.pending(guest.guest).is_some() {
             let why = format!(
                 "{0} has pending changes: run `hearth guest restart {0}` or `hearth guest revert {0}` first",
                 guest.name

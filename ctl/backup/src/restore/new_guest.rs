@@ -3,10 +3,12 @@
 use cluster_proto::ids::{BoardId, GuestId, GuestSet};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::service::jobs::Origin;
-use cluster_proto::state::types::{Backends, GuestSpec, Manager, Operation, Phase, Wanted};
+use cluster_proto::state::types::{Backends, Manager, Operation, Phase, Wanted};
 use hearth_client::executor::refusal;
 use hearth_client::submit::{rehearse, submit};
-use hearth_client::toolkit::creation::{Purpose, check_addresses, check_new_name, upload_images};
+use hearth_client::toolkit::creation::{
+    Recipient, check_addresses, check_new_name, create_guest, upload_images,
+};
 use hearth_client::toolkit::guests::record_timeouts;
 use hearth_client::toolkit::volumes::{disk_of, is_to_run, name_list, users, wire_name};
 use hearth_client::words::listed;
@@ -34,9 +36,13 @@ pub struct NewGuest {
 pub fn upload(client: &mut Client, stored: &Stored, name: &str) -> Result<()> {
     let scratch = Scratch::new()?;
     let images = stored.fetch_images(scratch.path())?;
-    let anywhere = GuestSpec::new(name.try_into().unwrap_or_default(), 0);
     let view = client.view()?;
-    upload_images(client, &view, &anywhere, &Vec::from_iter(images.values()))
+    upload_images(
+        client,
+        &view,
+        Recipient::anywhere(name),
+        &Vec::from_iter(images.values()),
+    )
 }
 
 impl NewGuest {
@@ -50,7 +56,7 @@ impl NewGuest {
         let view = capacity.view.clone();
         if let Some(guest) = replaces {
             blueprint.manager = view.state.manager(guest);
-            let described = view.state.extensions[guest.at()].described_home;
+            let described = view.state.definition(guest).described_home;
             blueprint.described_home = described.or(pinned_by_volume(&view.state, guest));
             let state = &mut capacity.view.state;
             if let Some(present) = &mut state.guests[guest.at()].guest {
@@ -86,7 +92,7 @@ impl NewGuest {
             capacity.pin(board, blueprint.guest.memory.get());
         }
         settle_home(&mut blueprint, &boards, capacity);
-        blueprint.rehearse(&mut capacity.view.state, Purpose::Stopped)?;
+        blueprint.rehearse(&mut capacity.view.state)?;
         for Transfer { volume, boards, .. } in &transfers {
             capacity.bases.all.push(Base {
                 origin: Origin::Volume {
@@ -201,9 +207,7 @@ impl NewGuest {
 
     /// Adds the guest to the cluster state, where its images must be.
     pub fn create(&self, client: &mut Client) -> Result<GuestId> {
-        let guest = self
-            .blueprint
-            .submit(&mut |it| submit(client, it), Purpose::Stopped)?;
+        let guest = create_guest(client, self.blueprint.build()?)?;
         record_timeouts(client, GuestSet::of(guest));
         Ok(guest)
     }

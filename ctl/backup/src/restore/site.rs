@@ -2,11 +2,10 @@
 
 use cluster_proto::ids::GuestSet;
 use cluster_proto::service::jobs::Origin;
-use cluster_proto::state::types::{Backends, GroupSpec, Manager, Operation, ServiceSpec, Template};
+use cluster_proto::state::types::{Backends, Draft, GroupSpec, Manager, Operation, ServiceSpec};
 use hearth_client::backup_lock::{Contender, exclude_others_as};
 use hearth_client::executor::{Effects, Request, authorize};
-use hearth_client::submit::submit;
-use hearth_client::toolkit::creation::Purpose;
+use hearth_client::submit::{commit, submit};
 use hearth_client::toolkit::guests::{find_guest, record_timeouts};
 use hearth_client::toolkit::snapshots::GuestVolumes;
 use hearth_client::toolkit::volumes::disk_of;
@@ -351,19 +350,24 @@ impl SiteBackups {
         let blueprint = Blueprint::of(stored, group.template.at(), &capacity.view)?;
         client.notes(&blueprint.changes);
         upload(client, stored, blueprint.name())?;
-        let guest = blueprint.submit(&mut |it| submit(client, it), Purpose::Template)?;
-        record_timeouts(client, GuestSet::of(guest));
         let spec = GroupSpec {
             manager: Manager::Command,
             ..group.spec.clone()
         };
-        let template = Template::Adopt { guest };
-        let created = submit(client, Operation::CreateGroup { spec, template });
-        if created.is_err() {
-            // If this fails too, the next `apply` removes it.
-            let _ = submit(client, Operation::DeleteGuest { guest });
+        let (group, template) = (None, blueprint.build_template()?);
+        let slot = commit(
+            client,
+            &Draft::Group {
+                group,
+                spec,
+                template,
+            },
+        )?;
+        let state = client.view()?.state;
+        if let Some((_, group)) = state.groups().find(|it| u16::from(it.0.0) == slot) {
+            record_timeouts(client, group.members | GuestSet::of(group.template));
         }
-        created.map(|_| true)
+        Ok(true)
     }
 }
 

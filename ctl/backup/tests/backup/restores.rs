@@ -29,11 +29,8 @@ impl Site {
 
     fn mac(&mut self, guest: &str) -> [u8; 6] {
         let view = self.client.view().unwrap();
-        view.state
-            .guest(view.guest_named(guest).unwrap())
-            .unwrap()
-            .spec
-            .mac
+        let definition = view.state.definition(view.guest_named(guest).unwrap());
+        definition.macs().next().unwrap()
     }
 }
 
@@ -466,7 +463,7 @@ fn a_trial_boots_without_a_network_and_leaves_nothing() {
         let vlans = boards.with(|it| {
             it.state(|state| {
                 let guests = state.guests();
-                Vec::from_iter(guests.filter_map(|it| state.device_spec(it.0)?.rules.first()?.vlan))
+                Vec::from_iter(guests.filter_map(|it| state.nics(it.0).next()?.vlan))
             })
         });
         let read = |board| boards.with(|it| it.read(board, "trial-db-1", usize::MAX));

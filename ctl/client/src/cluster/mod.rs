@@ -2,7 +2,6 @@
 
 pub(crate) mod bulk;
 pub mod connection;
-pub(crate) mod devices;
 pub mod key_guard;
 pub(crate) mod paths;
 pub(crate) mod pools;

@@ -110,10 +110,7 @@ pub fn view_after_loading(client: &mut Client) -> Result<ClusterView> {
 }
 
 fn is_loading(client: &mut Client, view: &ClusterView) -> Result<bool> {
-    let needed = view
-        .state
-        .guests()
-        .flat_map(|it| view.state.images_of(it.0));
+    let needed = view.state.all_definitions().flat_map(|it| it.1.images());
     let unheld = needed.filter(|it| find(view, it).is_none_or(|image| image.holders().is_empty()));
     for digest in BTreeSet::from_iter(unheld) {
         for board in view.state.disks.pools.iter() {

@@ -1,7 +1,10 @@
 //! Submits operations to the cluster's log, and rehearses them on a copy of the cluster state.
 
-use cluster_proto::ids::Term;
-use cluster_proto::state::types::{Command, Denied, Entry, Operation, Outcome, RequestId};
+use cluster_proto::ids::{GuestId, Term};
+use cluster_proto::state::types::{
+    Command, Definition, Denied, Draft, Entry, GuestChange, Operation, Outcome, ReplicaRequest,
+    RequestId,
+};
 use hearth_pack::FullClusterState;
 
 use crate::cluster::words;
@@ -13,6 +16,38 @@ use crate::{Client, ClusterView, Code, Result};
 /// The cluster refuses or does not answer.
 pub fn submit(client: &mut Client, operation: Operation) -> Result<u16> {
     accepted(client.propose(operation)?)
+}
+
+/// Commits a draft, and returns the slot of its guest or group.
+///
+/// # Errors
+/// The cluster refuses or does not answer.
+pub fn commit(client: &mut Client, draft: &Draft) -> Result<u16> {
+    accepted(client.propose_draft(draft)?)
+}
+
+/// Changes a guest's definition as `view` has it. The guest must keep a replicated volume, if it gets any.
+///
+/// # Errors
+/// The guest has been changed since, or the cluster refuses or does not answer.
+pub fn redefine(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+    change: impl FnOnce(&mut Definition),
+) -> Result<()> {
+    let present = view.state.guest(guest);
+    let present = present.ok_or_else(|| Code::NotFound.error("there is no such guest any more"))?;
+    let mut definition = view.state.definition(guest).clone();
+    change(&mut definition);
+    let change = GuestChange {
+        guest,
+        expected: present.revision,
+        replicas: ReplicaRequest::DEFAULT,
+        provided_on: None,
+        definition,
+    };
+    commit(client, &Draft::Change { change }).map(drop)
 }
 
 /// Returns the number of whatever an accepted operation has created.
@@ -42,8 +77,8 @@ pub(crate) fn refusal_code(why: Denied) -> Code {
         | Denied::ShuttingDown
         | Denied::Held
         | Denied::InUse => Code::Conflict,
-        Denied::Superseded => Code::StalePlan,
-        Denied::Busy => Code::Busy,
+        Denied::Superseded | Denied::Changed => Code::StalePlan,
+        Denied::Busy | Denied::Evicted => Code::Busy,
         Denied::NoLeader => Code::NoLeader,
         Denied::Invalid => Code::InvalidRequest,
         Denied::NotAlone
@@ -79,4 +114,16 @@ pub fn rehearse(state: &mut FullClusterState, operation: Operation) -> Result<u1
         Some((_, outcome)) => accepted(outcome),
         None => Ok(0),
     }
+}
+
+/// Does what [`commit`] does to a private copy of the cluster state.
+///
+/// # Errors
+/// Why the cluster would refuse the draft.
+pub fn rehearse_draft(state: &mut FullClusterState, draft: &Draft) -> Result<u16> {
+    let operations = draft.operations(0).unwrap_or_default().into_iter();
+    let too_long = accepted(Outcome::Refused {
+        why: Denied::Invalid,
+    });
+    operations.fold(too_long, |_, operation| rehearse(state, operation))
 }

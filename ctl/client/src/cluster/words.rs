@@ -396,6 +396,8 @@ pub fn denied(why: Denied) -> &'static str {
         Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
         Denied::ShuttingDown => "it is shutting down: `hearth status` shows the progress",
         Denied::Superseded => "this site has already received a newer request for it",
+        Denied::Changed => "the guest has been changed or replaced meanwhile: repeat the command",
+        Denied::Evicted => "too many guests are being defined at once: repeat the command",
         Denied::Held => {
             "Kubernetes is moving or removing it, and it may be running at another site. If it is not, `hearth guest \
              release` takes it from Kubernetes"

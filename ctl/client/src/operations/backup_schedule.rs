@@ -51,7 +51,7 @@ pub fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
 pub fn due(state: &FullClusterState, config: &BackupConfig, now: u64, zone: &TimeZone) -> Due {
     let mut due = Due::default();
     for (id, _, guest) in state.guests().filter(|it| is_scheduled(state, it.0)) {
-        let (name, record) = (guest.spec.name.to_string(), state.backup_record(id));
+        let (name, record) = (guest.name.to_string(), state.backup_record(id));
         let Some(policy) = config.policy(&name) else {
             continue;
         };

@@ -22,7 +22,7 @@ pub fn update(
         return Ok(());
     };
     for name in configured_names(configuration) {
-        if let Some((guest, ..)) = view.state.guests().find(|it| it.2.spec.name == *name) {
+        if let Some((guest, ..)) = view.state.guests().find(|it| it.2.name == *name) {
             pins.remove(&name);
             pins.extend(DiskPin::of(&view.state, guest).map(|it| (name, it)));
         }

@@ -78,12 +78,11 @@ pub fn read_or_rebuild(client: &Client, view: &ClusterView) -> Result<Lock> {
         boards: names.map(Option::unwrap_or_default).collect(),
         ..Lock::read(configuration)?.unwrap_or_default()
     };
-    for (id, _, guest) in state
-        .guests()
-        .filter(|it| !state.is_successor(it.0) && state.group_of(it.0).is_none())
-    {
-        let newest = state.successor(id).unwrap_or(id);
-        lock.pin(&guest.spec.name, &addresses(state, newest));
+    for (id, _, guest) in state.guests().filter(|it| state.group_of(it.0).is_none()) {
+        lock.pin(
+            &guest.name,
+            &Vec::from_iter(state.newest_definition(id).macs()),
+        );
     }
     lock.write(configuration)?;
     client.note(format!(
@@ -103,15 +102,14 @@ pub(crate) fn refuse_if_lost(
         return Ok(());
     }
     for (slot, _, guest) in goal.guests() {
-        let present =
-            find_guest(&view.state, &guest.spec.name).map(|it| addresses(&view.state, it.0));
+        let present = find_guest(&view.state, &guest.name).map(|it| addresses(&view.state, it.0));
         if present.is_some_and(|it| it != addresses(goal, slot)) {
             return Err(Code::Conflict.error(format!(
                 "{} is missing, and without it guest {} would get other Ethernet addresses. \
                  Put it back, or have `hearth apply --dry-run` rebuild it. Nothing was \
                  changed",
                 configuration.with_extension("lock").display(),
-                guest.spec.name
+                guest.name
             )));
         }
     }
@@ -120,8 +118,5 @@ pub(crate) fn refuse_if_lost(
 
 /// The Ethernet addresses of a guest's NICs, in their order.
 pub fn addresses(state: &FullClusterState, id: GuestId) -> Vec<[u8; 6]> {
-    let first = state.guest(id).map(|it| it.spec.mac);
-    let others = state.device_spec(id).into_iter().flat_map(|it| &it.cards);
-    let all = first.into_iter().chain(others.copied());
-    all.filter(|it| *it != [0; 6]).collect()
+    state.definition(id).macs().collect()
 }

@@ -8,7 +8,6 @@ use hearth_pack::FullClusterState;
 
 use crate::base::ids::TroubleId;
 use crate::base::trouble::Trouble;
-use crate::cluster::devices::devices_of;
 use crate::cluster::submit::submit;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::disks::{Disk, disk_of, disks};
@@ -17,19 +16,18 @@ use crate::{ActionId, Advice, Client, ClusterView, Result};
 /// Records whether a single copy is what the operator wants for a guest, also after its pending change.
 pub fn record_choice(client: &mut Client, guest: GuestId, is_chosen: bool) -> Result<()> {
     let state = client.view()?.state;
-    for guest in [guest].into_iter().chain(state.successor(guest)) {
-        if state.is_single_copy_chosen(guest) == is_chosen || state.manager(guest) == Manager::Group
-        {
-            continue;
-        }
-        let options = |volume: &Volume| VolumeOptions {
-            is_single_copy_chosen: is_chosen && volume.kind == VolumeKind::Local,
-            ..state.volume_options(volume).cloned().unwrap_or_default()
-        };
-        let options = state.volumes_of(guest).map(options).collect();
-        submit(client, Operation::SetVolumeOptions { guest, options })?;
+    let mut definitions = state.definitions_of(guest);
+    if definitions.all(|it| it.is_single_copy_chosen() == is_chosen)
+        || state.manager(guest) == Manager::Group
+    {
+        return Ok(());
     }
-    Ok(())
+    let options = |volume: &Volume| VolumeOptions {
+        is_single_copy_chosen: is_chosen && volume.kind == VolumeKind::Local,
+        ..volume.options.clone()
+    };
+    let options = state.volumes_of(guest).map(options).collect();
+    submit(client, Operation::SetVolumeOptions { guest, options }).map(drop)
 }
 
 /// The guests with a single copy that nobody has chosen, for which another board has space.
@@ -54,10 +52,10 @@ pub fn trouble(view: &ClusterView, guest: GuestId) -> Option<Trouble> {
         .map(|action| Advice::new(action, Some(&volume.name)));
     let fact = format!("its volumes have one copy, and are lost if the disk of {board} fails");
     let trouble = |remedy: String| TroubleId::SingleCopy.with(format!("{fact}. {remedy}"));
-    Some(match state.successor(guest) {
+    Some(match state.pending(guest) {
         None => trouble(format!("{add} adds a second, and {keep} accepts the risk"))
             .advising([add, keep]),
-        Some(next) if state.replicas(next).is_some() => trouble(format!(
+        Some(next) if next.replicated().next().is_some() => trouble(format!(
             "They get a second at its next start: `hearth guest reboot {name}`"
         )),
         // Copies cannot be added while a change is pending.
@@ -71,8 +69,7 @@ pub fn trouble(view: &ClusterView, guest: GuestId) -> Option<Trouble> {
 /// A guest's first writable local volume, if nobody has chosen that and its volumes can be replicated. A group's
 /// members and trials are left out: they are replaceable, and their copies cannot be changed one by one.
 fn unchosen_volume(state: &FullClusterState, guest: GuestId) -> Option<&Volume> {
-    if state.is_single_copy_chosen(guest)
-        || state.is_successor(guest)
+    if state.definition(guest).is_single_copy_chosen()
         || state.replicas(guest).is_some()
         || matches!(state.manager(guest), Manager::Group | Manager::Trial)
     {
@@ -83,13 +80,10 @@ fn unchosen_volume(state: &FullClusterState, guest: GuestId) -> Option<&Volume> 
 
 /// A guest's first writable local volume, if all its volumes can be replicated.
 pub(crate) fn replicable_volume(state: &FullClusterState, guest: GuestId) -> Option<&Volume> {
-    let devices = devices_of(state, guest);
-    let volumes = state.volumes_of(guest).zip(&devices.disks);
-    let (read, written): (Vec<_>, Vec<_>) = volumes
-        .filter(|it| it.0.kind == VolumeKind::Local)
-        .partition(|it| it.1.read_only);
-    let can_replicate = read.iter().all(|it| state.is_own_image(it.0));
-    written.first().map(|it| it.0).filter(|_| can_replicate)
+    let local = state.definition(guest).volumes_of_kind(VolumeKind::Local);
+    let (read, written): (Vec<&Volume>, Vec<_>) = local.partition(|it| it.read_only);
+    let can_replicate = read.iter().all(|it| state.is_own_image(it));
+    written.first().copied().filter(|_| can_replicate)
 }
 
 /// The boards that may have a second copy of a guest's volumes.
@@ -97,7 +91,7 @@ fn other_boards(view: &ClusterView, guest: GuestId) -> Vec<BoardId> {
     let state = &view.state;
     let allowed = state
         .guest(guest)
-        .map(|it| it.spec.allowed)
+        .map(|it| it.settings.allowed)
         .unwrap_or_default();
     let boards = state.boards().filter(|(id, board)| {
         !board.witness

@@ -216,7 +216,7 @@ fn of_groups(state: &FullClusterState) -> Vec<VolumeName> {
         .groups()
         .flat_map(|it| state.volumes_of(it.1.template));
     volumes
-        .filter_map(|it| VolumeName::new(state.volume_template(it)?))
+        .filter_map(|it| VolumeName::new(it.options.template.as_ref()?))
         .collect()
 }
 

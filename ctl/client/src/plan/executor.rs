@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use super::identity::Identity;
 use super::loss::Loss;
 use super::planned::Planned;
 use crate::cluster::pools::wait_for_uploads;
@@ -54,7 +53,6 @@ pub struct Effects {
     pub steps: Vec<String>,
     /// What would be lost for good.
     pub losses: Vec<Loss>,
-    identity: Option<Identity>,
 }
 
 impl Effects {
@@ -82,15 +80,12 @@ impl Effects {
     /// Sets the losses, whose guests, groups and services are those of `view`.
     pub fn losing_in(self, view: &ClusterView, losses: impl IntoIterator<Item = Loss>) -> Self {
         let mut effects = self.losing(losses);
-        effects.identity = Some(Identity::of(view, &effects.losses));
+        effects.losses.iter_mut().for_each(|it| it.identify(view));
         effects
     }
 
     /// The plan that shows these effects.
-    pub fn into_plan<R>(mut self, request: R) -> Planned<R> {
-        if let Some(identity) = &self.identity {
-            identity.record_in(&mut self.losses);
-        }
+    pub fn into_plan<R>(self, request: R) -> Planned<R> {
         Planned {
             request,
             steps: self.steps,
@@ -102,11 +97,14 @@ impl Effects {
     fn cover(&self, client: &Environment, actual: &Self) -> Result<()> {
         authorize(client, &self.losses, &actual.losses)?;
         match actual
-            .identity
-            .as_ref()
-            .and_then(|it| it.replaced_since(&self.losses))
+            .losses
+            .iter()
+            .find(|it| it.has_other_subject(&self.losses))
         {
-            Some(name) => Err(stale_plan(format!("{name} may have been replaced"))),
+            Some(loss) => Err(stale_plan(format!(
+                "{} may have been replaced",
+                loss.subject
+            ))),
             None => Ok(()),
         }
     }

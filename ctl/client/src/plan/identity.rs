@@ -1,44 +1,40 @@
 //! Tells a plan's guests, groups and services from others that have taken their names since.
-//!
-//! A plan keeps the log index at which it was made in [`Loss::planned_at`], to compare with [`ClusterView::named_at`].
+
+use cluster_proto::ids::Uid;
 
 use super::loss::{Loss, LossKind};
 use crate::{Client, ClusterView, Code, Result};
 
-/// What a view knows about the age of the subjects of some losses.
-pub(super) struct Identity {
-    /// The view's log index.
-    seen_at: u64,
-    /// The latest log index at which one of them may have got its name, and that name.
-    newest: Option<(u64, String)>,
+impl Loss {
+    /// Records the ID that its subject has in `view`.
+    pub(super) fn identify(&mut self, view: &ClusterView) {
+        self.subject_id = subject_id(view, self).map(|it| format!("{:016x}", it.0));
+    }
+
+    /// True if `planned` has a loss of the same kind and name, and only for another guest, group or service.
+    pub(super) fn has_other_subject(&self, planned: &[Self]) -> bool {
+        let mut namesakes = planned.iter().filter(|it| it.covers(self));
+        self.subject_id.is_some() && namesakes.all(|it| it.subject_id != self.subject_id)
+    }
 }
 
-impl Identity {
-    pub fn of(view: &ClusterView, losses: &[Loss]) -> Self {
-        let names = losses
-            .iter()
-            .filter(|it| is_known_by_name(it))
-            .map(|it| &it.subject);
-        Self {
-            seen_at: view.state.index.0,
-            newest: names
-                .filter_map(|it| Some((view.named_at(it)?, it.clone())))
-                .max(),
-        }
-    }
-
-    /// Notes in a plan's losses when the plan was made.
-    pub fn record_in(&self, losses: &mut [Loss]) {
-        for loss in losses.iter_mut().filter(|it| is_known_by_name(it)) {
-            loss.planned_at = Some(self.seen_at);
-        }
-    }
-
-    /// The name of a subject that may be younger than the plan with these losses.
-    pub fn replaced_since(&self, planned: &[Loss]) -> Option<&str> {
-        let planned_at = planned.iter().filter_map(|it| it.planned_at).max()?;
-        let (created_at, name) = self.newest.as_ref()?;
-        (*created_at > planned_at).then_some(name)
+/// `None` for what has an ID or a fingerprint of its own, or is not in the cluster.
+fn subject_id(view: &ClusterView, loss: &Loss) -> Option<Uid> {
+    let name = &loss.subject;
+    match loss.kind {
+        LossKind::Volume
+        | LossKind::Snapshot
+        | LossKind::Template
+        | LossKind::Backup
+        | LossKind::File => None,
+        LossKind::Group => Some(view.group_named(name).ok()?.1.uid),
+        LossKind::Service => Some(view.service_named(name).ok()?.1.uid),
+        LossKind::Replica
+        | LossKind::Rollback
+        | LossKind::Memory
+        | LossKind::MacAddress
+        | LossKind::Firmware
+        | LossKind::Guest => view.guest_uid(name),
     }
 }
 
@@ -56,16 +52,4 @@ impl Client {
             ))),
         }
     }
-}
-
-/// False for what has an ID or a fingerprint of its own, or is not in the cluster.
-fn is_known_by_name(loss: &Loss) -> bool {
-    !matches!(
-        loss.kind,
-        LossKind::Volume
-            | LossKind::Snapshot
-            | LossKind::Template
-            | LossKind::Backup
-            | LossKind::File
-    )
 }

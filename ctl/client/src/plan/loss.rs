@@ -27,8 +27,8 @@ pub struct Loss {
     pub snapshots: Vec<SnapshotName>,
     /// The log index of the guest's last start, if a later one adds to the loss.
     pub last_start: Option<u64>,
-    /// The log index at which the plan was made. A subject that gets this name later is not covered.
-    pub planned_at: Option<u64>,
+    /// The ID of that guest, group or service, in hexadecimal. Another that gets its name later is not covered.
+    pub subject_id: Option<String>,
     /// Tells an unused volume from one that has taken its name since.
     pub fingerprint: Option<VolumeFingerprint>,
     /// The same as a sentence.
@@ -106,7 +106,7 @@ impl Loss {
             volumes: Vec::new(),
             snapshots: Vec::new(),
             last_start: None,
-            planned_at: None,
+            subject_id: None,
             fingerprint: None,
             text,
         }

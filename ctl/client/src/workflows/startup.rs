@@ -34,7 +34,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     let cluster = client.outline.cluster.to_string();
     let mut has_volumes = false;
     let waited = wait_asking(client, timeout, &mut |client, view| {
-        let mut volumes = view.state.volumes.iter().flatten();
+        let mut volumes = view.state.all_volumes();
         has_volumes =
             volumes.any(|it| it.kind != VolumeKind::Ephemeral || view.state.is_container(it.guest));
         if have_joined(&cluster, view) && (has_volumes || !lost(view).is_empty()) {
@@ -152,11 +152,8 @@ pub fn plan_catch_up(client: &mut Client, removed: &[String]) -> Result<ApplyPla
         lock.edition = view.state.settings.edition + 1;
         lock.write(&path)?;
     }
-    let names = view
-        .state
-        .guests()
-        .filter(|it| !view.state.is_successor(it.0));
-    let names = names.map(|it| it.2.spec.name.to_string());
+    let names = view.state.guests();
+    let names = names.map(|it| it.2.name.to_string());
     let request = ApplyRequest {
         restart: true,
         ..ApplyRequest::default()
@@ -171,7 +168,7 @@ pub fn plan_catch_up(client: &mut Client, removed: &[String]) -> Result<ApplyPla
 /// The images that guests need and no board holds.
 fn lost(view: &ClusterView) -> BTreeSet<Digest> {
     let state = &view.state;
-    let needed = state.guests().flat_map(|it| state.images_of(it.0));
+    let needed = state.all_definitions().flat_map(|it| it.1.images());
     needed.filter(|it| !is_held(state, it)).copied().collect()
 }
 

@@ -13,7 +13,7 @@ use hearth_client::{
     CancelToken, Client, Code, Done, Plan as _, Progress, Wait, groups, services, status,
 };
 use serde_json::{from_value, json};
-use test_kit::{example_kernel, guest_spec};
+use test_kit::{example_kernel, new_guest};
 
 use crate::fake::Fake;
 use crate::json::round_trip;
@@ -51,8 +51,8 @@ fn drain_others(client: &mut Client) -> String {
 }
 
 fn create(client: &mut Client, name: &str) -> GuestId {
-    let spec = guest_spec(name, example_kernel().0);
-    GuestId(submit(client, Operation::CreateGuest { spec }).unwrap())
+    let guest = new_guest(name, example_kernel().0);
+    GuestId(submit(client, test_kit::create(guest)).unwrap())
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{MachineOptions, Operation, Reason};
+use cluster_proto::state::types::{MachineOptions, Reason};
 use hearth_client::boards::drain::{DrainRequest, plan_drain};
 use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
 use hearth_client::submit::submit;
 use hearth_client::{Code, Done, Plan as _, Result, Wait, status, why};
-use test_kit::{Migrations, PowerButton, example_kernel, guest_spec};
+use test_kit::{Migrations, PowerButton, example_kernel, new_guest};
 
 use crate::fake::Fake;
 
@@ -19,12 +19,9 @@ const NAS: GuestId = GuestId(1);
 fn start(button: PowerButton) -> Fake {
     let fake = Fake::example();
     fake.cluster.lock().script.power_button = button;
-    let spec = guest_spec("nas", example_kernel().0);
-    submit(
-        &mut fake.connect(),
-        Operation::create_guest(spec, MachineOptions::uefi([1; 16])),
-    )
-    .unwrap();
+    let mut nas = new_guest("nas", example_kernel().0);
+    nas.definition.machine = MachineOptions::uefi([1; 16]);
+    submit(&mut fake.connect(), test_kit::create(nas)).unwrap();
     sleep(&fake, 1);
     fake
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Operation, Reason};
+use cluster_proto::state::types::Reason;
 use hearth_client::guests::lifecycle::{PowerAction, PowerRequest, plan_power};
 use hearth_client::submit::submit;
 use hearth_client::{Plan as _, Wait};
-use test_kit::{PowerButton, example_kernel, guest_spec};
+use test_kit::{PowerButton, example_kernel, new_guest};
 
 use crate::fake::Fake;
 
@@ -104,10 +104,10 @@ fn all_victims_of_a_displacement_share_ten_seconds() {
     let view = client.view().unwrap();
     let board = view.owner(WEB).unwrap();
     let mut create = |name, memory_mib, priority| {
-        let mut spec = guest_spec(name, example_kernel().0);
-        (spec.memory_mib, spec.priority) = (memory_mib, priority);
-        spec.allowed.set(board, true);
-        GuestId(submit(&mut client, Operation::CreateGuest { spec }).unwrap())
+        let mut guest = new_guest(name, example_kernel().0);
+        (guest.definition.memory_mib, guest.settings.priority) = (memory_mib, priority);
+        guest.settings.allowed.set(board, true);
+        GuestId(submit(&mut client, test_kit::create(guest)).unwrap())
     };
     let memory_mib = view.state.board(board).unwrap().capacity.memory_mib;
     let victims = ["one", "two"].map(|name| create(name, memory_mib / 4, 0));

@@ -43,7 +43,7 @@ fn a_failure_is_a_warning_and_the_echo_of_a_command_is_no_event() {
 #[test]
 fn only_the_smooth_first_start_of_a_placed_guest_is_no_event() {
     let first_start = [
-        "created db.next",
+        "created db",
         "revised db",
         "started db",
         "owned db",

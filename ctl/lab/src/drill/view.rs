@@ -162,10 +162,7 @@ impl Viewer {
 
     /// Whether the guest was to be protected at the last look.
     pub fn is_protected(&self, guest: &str) -> bool {
-        let found = self
-            .cluster_state
-            .guests()
-            .find(|it| it.2.spec.name == guest);
+        let found = self.cluster_state.guests().find(|it| it.2.name == guest);
         found.is_some_and(|it| self.cluster_state.protection_state(it.0).wanted != Protection::None)
     }
 
@@ -174,8 +171,8 @@ impl Viewer {
         let has_members = |view: View| Ok((!view.members.is_empty()).then_some(()));
         self.wait_for(name, LOOKUP_TIMEOUT, has_members).ok()?;
         let state = &self.cluster_state;
-        let address = match state.guests().find(|it| it.2.spec.name == name) {
-            Some((guest, ..)) => state.nic_addresses(guest).iter().flatten().next()?.address,
+        let address = match state.guests().find(|it| it.2.name == name) {
+            Some((guest, ..)) => state.definition(guest).addresses().next()?.0.address,
             None => state.service(state.service_named(name)?)?.spec.address,
         };
         Some(address.into())
@@ -250,7 +247,7 @@ impl Viewer {
             term: newest.map_or(0, |(_, Term(term))| term),
             ..View::default()
         };
-        if let Some((place, guest)) = guests.find(|it| it.1.spec.name.as_str() == guest) {
+        if let Some((place, guest)) = guests.find(|it| it.1.name.as_str() == guest) {
             view.era = self.era.nonce;
             view.epoch = place.epoch.0;
             (view.phase, view.owner) = match guest.phase {

@@ -255,7 +255,7 @@ fn guest_names(state: &FullClusterState) -> Vec<String> {
     let guests = state
         .guests()
         .filter(|it| hearth_pack::is_independent(state, it.0));
-    guests.map(|it| it.2.spec.name.to_string()).collect()
+    guests.map(|it| it.2.name.to_string()).collect()
 }
 
 /// The guests, groups and services that only `old` has.

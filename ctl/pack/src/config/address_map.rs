@@ -5,10 +5,10 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
-use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::{Board, NicAddress};
 use cluster_proto::state::types::AddressRange;
+use cluster_proto::state::types::Definition;
 
 use crate::config::full_state::FullClusterState;
 use crate::config::syntax::parse::Ipv4Range;
@@ -147,10 +147,10 @@ impl AddressMap {
             let range = group.spec.addresses.as_ref();
             claims.extend(range.map(|it| Claim::members(&group.spec.name, it, vlan)));
         }
-        for (id, _, guest) in state.guests().filter(|it| !state.is_successor(it.0)) {
+        for (id, _, guest) in state.guests() {
             let group = state.group_of(id).and_then(|it| state.group(it));
-            let versions = [id].into_iter().chain(state.successor(id));
-            for mut claim in versions.flat_map(|it| nic_claims(state, it, &guest.spec.name)) {
+            for (address, vlan) in state.definitions_of(id).flat_map(Definition::addresses) {
+                let mut claim = Claim::guest(&guest.name, address, vlan);
                 // An outdated member may have an address of its group's former range.
                 if let Some(group) = group {
                     (claim.kind, claim.name) = (Kind::Group, group.spec.name.to_string());
@@ -217,14 +217,4 @@ fn check<'a>(claim: &Claim, others: impl Iterator<Item = &'a Claim>) -> Result<(
         "address"
     };
     Err(format!("{conflict}{vlan}: give {claim} another {what}"))
-}
-
-fn nic_claims(state: &FullClusterState, guest: GuestId, name: &str) -> impl Iterator<Item = Claim> {
-    state.nics(guest).filter_map(move |nic| {
-        Some(Claim::guest(
-            name,
-            state.nic_address(guest, nic.index)?,
-            nic.vlan,
-        ))
-    })
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::VolumeKind;
+use cluster_proto::state::types::{Definition, VolumeKind};
 use serde::{Deserialize, Serialize};
 
 use crate::config::full_state::FullClusterState;
@@ -30,14 +30,14 @@ pub struct DiskPin {
 impl DiskPin {
     /// The pin of a guest; `None` if it has no disk that needs one. A pending change counts after the present guest.
     pub fn of(state: &FullClusterState, guest: GuestId) -> Option<Self> {
-        let versions = || [guest].into_iter().chain(state.successor(guest));
-        let copies = versions().find_map(|it| Some(state.member_rules(it)?.copies));
-        let mut ephemeral = Vec::from_iter(versions().flat_map(|it| ephemeral_disks(state, it)));
+        let versions = || state.definitions_of(guest);
+        let copies = versions().find_map(|it| Some(state.volume_rules(guest, it)?.copies));
+        let mut ephemeral = Vec::from_iter(versions().flat_map(ephemeral_disks));
         ephemeral.sort();
         ephemeral.dedup();
         let pin = Self {
             copies,
-            chosen: copies == Some(1) && versions().any(|it| state.is_single_copy_chosen(it)),
+            chosen: copies == Some(1) && versions().any(Definition::is_single_copy_chosen),
             ephemeral,
         };
         (pin != Self::default()).then_some(pin)
@@ -45,15 +45,11 @@ impl DiskPin {
 }
 
 /// The serials of the disks that forget what a guest writes to them.
-pub fn ephemeral_disks(state: &FullClusterState, guest: GuestId) -> Vec<String> {
-    let is_read_only = |position: usize| {
-        let disks = state.device_spec(guest).map(|it| &it.disks);
-        disks.is_some_and(|it| it.get(position).is_some_and(|disk| disk.read_only))
-    };
-    let disks = state.volumes_of(guest).enumerate();
+pub fn ephemeral_disks(definition: &Definition) -> Vec<String> {
+    let disks = definition.volumes_of_kind(VolumeKind::Ephemeral);
     disks
-        .filter(|(position, it)| it.kind == VolumeKind::Ephemeral && !is_read_only(*position))
-        .map(|(_, it)| it.name.to_string())
+        .filter(|it| !it.read_only)
+        .map(|it| it.name.to_string())
         .collect()
 }
 

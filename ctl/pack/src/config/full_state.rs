@@ -8,9 +8,9 @@ use cluster_proto::wire::frame::VERSION;
 /// The cluster state of a cluster of default capacity.
 pub type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
-/// True if a guest could be a `[[guest]]`: it is neither part of a group nor another guest's pending successor.
+/// True if a guest could be a `[[guest]]`: it is no part of a group.
 pub fn is_independent(state: &FullClusterState, id: GuestId) -> bool {
-    !state.is_successor(id) && !state.is_template(id) && state.group_of(id).is_none()
+    !state.is_template(id) && state.group_of(id).is_none()
 }
 
 /// Identifies a configuration by its initial cluster state. Each protocol version encodes that differently, so the text

@@ -172,7 +172,12 @@ impl Plan {
             .map(GuestId)
             .zip(self.machines())
             .filter_map(|(id, planned)| {
-                let pin = ContainerPin::of(state, id, &self.container(&planned.guest)?)?;
+                let pin = ContainerPin::of(
+                    state,
+                    id,
+                    state.definition(id),
+                    &self.container(&planned.guest)?,
+                )?;
                 Some((planned.guest.name.to_string(), vec![pin]))
             });
         lock.set_containers(&pins.collect());

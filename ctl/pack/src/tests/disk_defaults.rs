@@ -33,7 +33,7 @@ fn packed_copies(folder: &TempDir, text: &str) -> Result<(Option<u8>, bool), Str
     let package = Package::parse(&archive).unwrap();
     cluster_proto::initial_state::initial_state(package.manifest(), &mut state).unwrap();
     let copies = state.member_rules(GuestId(0)).map(|it| it.copies);
-    Ok((copies, state.is_single_copy_chosen(GuestId(0))))
+    Ok((copies, state.definition(GuestId(0)).is_single_copy_chosen()))
 }
 
 #[test]

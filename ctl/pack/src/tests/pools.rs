@@ -39,12 +39,12 @@ fn thin_and_template_reach_the_first_cluster_state() {
     assert!(
         state
             .volumes_of(GuestId(0))
-            .map(|it| state.is_thin(it))
+            .map(|it| it.options.is_thin)
             .eq([false, true])
     );
     for member in [2, 3].map(GuestId) {
         let volume = state.volumes_of(member).next().unwrap();
-        let options = state.volume_options(volume).unwrap();
+        let options = &volume.options;
         assert_eq!(
             (volume.kind, state.boards_of(volume).0),
             (VolumeKind::Replicated, 0b110)

@@ -1,6 +1,6 @@
 //! Addresses, groups and services: what reaches the first cluster state, and where mistakes are reported.
 
-use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
+use cluster_proto::guest_from_state::manifest_guest;
 use cluster_proto::ids::{GroupId, GuestId, GuestSet, ServiceId};
 use cluster_proto::initial_state::initial_state;
 use cluster_proto::manifest::HEAD_BYTES;
@@ -66,7 +66,9 @@ fn first_state(text: &str) -> Box<FullClusterState> {
 fn a_cluster_begins_with_its_addresses_members_and_services() {
     let state = first_state(CLUSTER);
     let addresses = |id| {
-        let guest = guest_definition(&state, id).unwrap().guest;
+        let guest = manifest_guest(&state, id, state.definition(id))
+            .unwrap()
+            .guest;
         let all = guest.nics.iter().flat_map(|it| &it.address);
         all.map(|it| format!("{} {}", guest.name, address_text(it)))
             .collect::<Vec<_>>()
@@ -105,19 +107,6 @@ fn groups_and_services_are_listed() {
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
-}
-
-#[test]
-fn the_cluster_states_address_overrides_the_packages() {
-    let mut packed = guest_definition(&first_state(CLUSTER), GuestId(0))
-        .unwrap()
-        .guest;
-    let changed = first_state(&CLUSTER.replace("10.7.0.11/24", "10.7.0.12/24"));
-    strip_uncommitted_rules(&mut packed, &changed, GuestId(0));
-    assert_eq!(
-        packed.nics[0].address.as_ref().unwrap().address,
-        [10, 7, 0, 12]
-    );
 }
 
 #[test]

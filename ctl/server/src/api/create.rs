@@ -245,11 +245,10 @@ fn clone(job: &mut Job, request: CloneRequest) -> ApiResult<Cloned> {
 /// Refuses to copy a guest that has a trunk, unless an admin asks. An unknown name is left to the operation.
 pub fn require_no_trunk(job: &mut Job, guest: &str) -> ApiResult<()> {
     let view = job.client.view()?;
-    let devices = view
+    let nics = view
         .guest_named(guest)
-        .ok()
-        .and_then(|id| view.state.device_spec(id));
-    match devices.is_some_and(|it| it.rules.iter().any(|nic| nic.trunk)) {
+        .map(|id| &view.state.definition(id).nics);
+    match nics.is_ok_and(|it| it.iter().any(|nic| nic.rules.trunk)) {
         true => job.who.require(Admin, "copying a guest with a trunk"),
         false => Ok(()),
     }
@@ -267,7 +266,7 @@ fn require_new_volumes(job: &mut Job, disks: &[Disk]) -> ApiResult<()> {
     if boards.any(|(id, board)| !board.witness && view.report(id).is_none()) {
         return who.require(Admin, "naming a volume while a board does not answer");
     }
-    let attached = state.guests().flat_map(|it| state.volumes_of(it.0));
+    let attached = state.all_volumes();
     let on_disks = list.boards.iter().flat_map(|it| &it.volumes);
     let mut existing = attached
         .map(|it| it.name.as_str())

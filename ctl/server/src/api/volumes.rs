@@ -190,10 +190,11 @@ where
     Ok(plan.execute(&mut job.client)?)
 }
 
-/// The guests that have a volume of this name. Local volumes on different boards can share one.
+/// The guests that have or will get a volume of this name. Local volumes on different boards can share one.
 fn users_of(view: &ClusterView, volume: &str) -> Vec<String> {
     let guests = view.state.guests().map(|it| it.0);
-    let users = guests.filter(|id| view.state.volumes_of(*id).any(|it| it.name == volume));
+    let volumes_of = |id| view.state.definitions_of(id).flat_map(|it| &it.volumes);
+    let users = guests.filter(|id| volumes_of(*id).any(|it| it.name == volume));
     users.map(|id| view.guest_name(id)).collect()
 }
 

@@ -39,8 +39,7 @@ fn a_move_is_explained_and_so_is_why_there_was_none() {
 fn an_image_that_only_one_board_has_keeps_a_guest_there() {
     let mut scene = Scene::new();
     let digest = [1; 32];
-    let web = scene.0.state.guests[WEB.at()].guest.as_mut();
-    web.expect("nobody deletes it").spec.kernel = digest;
+    scene.definition().kernel = digest;
     let hold = |board| Operation::HoldImage {
         digest,
         size: 1,
@@ -85,7 +84,7 @@ fn a_cap_that_cannot_be_kept_is_told() {
 fn a_guest_that_is_to_stay_says_so_and_who_moves_it() {
     let mut scene = Scene::new();
     assert!(!explained(&scene).contains("stays on its board"));
-    scene.0.state.extensions[WEB.at()].stay = true;
+    scene.0.state.guest_mut(WEB).unwrap().settings.stay = true;
     let text = explained(&scene);
     let note = "it stays on its board even if that is overloaded (`stay` in its configuration). `hearth migrate web` \
                 moves it";
@@ -95,8 +94,7 @@ fn a_guest_that_is_to_stay_says_so_and_who_moves_it() {
 #[test]
 fn a_guest_that_shares_cores_is_told_what_would_help() {
     let mut scene = Scene::new();
-    let web = scene.0.state.guests[WEB.at()].guest.as_mut();
-    web.expect("nobody deletes it").spec.vcpus = 4;
+    scene.definition().vcpus = 4;
     scene.board(ALPHA).capacity.cores = 1;
     scene.board(BETA).capacity.cores = 2;
     let text = explained(&scene);

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use cluster_proto::state::types::{Class, Manager, Phase, Service, VolumeKind, Wanted};
+use cluster_proto::state::types::{Class, Manager, Phase, Service, Wanted};
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use nix::sys::signal::{Signal, kill};
@@ -179,22 +179,22 @@ impl Rig {
             let (address, mac) = (Ipv4Addr::from(spec.address), self.number_of(spec.mac));
             all.insert(format!("service {}: address {mac}, {address}", spec.name));
         }
-        let has_identity = |id| !state.is_successor(id) && state.manager(id) != Manager::Group;
+        let has_identity = |id| state.manager(id) != Manager::Group;
         for (id, _, guest) in state.guests().filter(|it| has_identity(it.0)) {
             let phase = match (guest.wanted, guest.phase) {
                 (_, Phase::Running) => "runs",
                 (Wanted::Stopped, Phase::Unowned) => "stopped",
                 _ => "waits",
             };
-            let mut entry = format!("{}: {phase}", guest.spec.name);
-            if guest.spec.mac != [0; 6] {
-                entry += &format!(", address {}", self.number_of(guest.spec.mac));
+            let mut entry = format!("{}: {phase}", guest.name);
+            let definition = state.definition(id);
+            if let Some(mac) = definition.macs().next() {
+                entry += &format!(", address {}", self.number_of(mac));
             }
-            for configured in state.nic_addresses(id).iter().flatten() {
+            for configured in definition.nics.iter().flat_map(|it| &it.address) {
                 entry += &format!(", {}", Ipv4Addr::from(configured.address));
             }
-            let volumes = state.volumes.iter().flatten();
-            for volume in volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral) {
+            for volume in definition.stored() {
                 entry += &format!(", {}", volume.name);
             }
             all.insert(entry);

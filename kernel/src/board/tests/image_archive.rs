@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use cluster_proto::client::Reply;
-use cluster_proto::guest_from_manifest::{device_spec_of, guest_spec, guest_volume};
+use cluster_proto::guest_from_manifest::new_guest;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::{Guest, MemoryMib};
 use cluster_proto::service::datasets::DiskReport;
@@ -126,20 +126,17 @@ fn boards() -> Cluster {
     lab
 }
 
+fn create_stopped(lab: &mut Cluster, guest: &Guest, kernel: Digest, allowed: BoardSet) {
+    let mut guest = new_guest(guest, &[], &|_| Some(kernel)).unwrap();
+    (guest.settings.wanted, guest.settings.allowed) = (Wanted::Stopped, allowed);
+    guest.replicas.among = allowed;
+    lab.execute(test_kit::create(guest));
+}
+
 /// Creates a stopped guest for boards 0 and 2.
 fn create(lab: &mut Cluster, guest: &Guest) {
     upload(lab);
-    let mut spec = guest_spec(guest, &|_| Some(digest())).unwrap();
-    (spec.wanted, spec.allowed) = (Wanted::Stopped, BoardSet(0b101));
-    lab.execute(Operation::create_guest(spec, guest.machine));
-    for disk in &guest.disks {
-        let volume = guest_volume(guest, disk, WEB, &|_| None).unwrap();
-        lab.execute(Operation::CreateVolume { volume });
-    }
-    lab.execute(Operation::Equip {
-        guest: WEB,
-        devices: device_spec_of(guest),
-    });
+    create_stopped(lab, guest, digest(), BoardSet(0b101));
 }
 
 fn start(lab: &mut Cluster) {
@@ -290,14 +287,8 @@ fn create_with_kernel(lab: &mut Cluster) -> Digest {
     image.resize(KERNEL_BYTES, 0);
     upload_bytes(lab, digest, &image);
     guest.memory = MemoryMib::new(16).unwrap();
-    let mut spec = guest_spec(&guest, &|_| Some(digest)).unwrap();
-    (spec.wanted, spec.allowed) = (Wanted::Stopped, BoardSet(0b1));
-    lab.execute(Operation::create_guest(spec, guest.machine));
-    let (devices, wanted) = (device_spec_of(&guest), Wanted::Running);
-    lab.execute(Operation::Equip {
-        guest: WEB,
-        devices,
-    });
+    create_stopped(lab, &guest, digest, BoardSet(0b1));
+    let wanted = Wanted::Running;
     lab.execute(Operation::Want { guest: WEB, wanted });
     lab.run_until("the guest runs", |lab| lab.boards[0].runs("web"));
     digest
@@ -385,7 +376,7 @@ fn a_large_image_leaves_a_pool_some_space_and_the_board_says_so() {
 fn a_packaged_kernel_is_stored_only_for_a_guest_that_the_next_package_will_lack() {
     let mut lab = Cluster::start_with(3, &[guest("web")], || Some(FakeDisk::with_pool()));
     lab.run_until("the guest runs", |lab| lab.owner("web").is_some());
-    let digest = lab.state(0, |it| it.guest(WEB).unwrap().spec.kernel);
+    let digest = lab.state(0, |it| it.definition(WEB).kernel);
     for manager in [Manager::File, Manager::Trial] {
         lab.execute(Operation::SetManager {
             guest: WEB,
@@ -407,9 +398,9 @@ fn a_packaged_kernel_is_stored_only_for_a_guest_that_the_next_package_will_lack(
 #[test]
 fn a_packaged_kernel_is_stored_for_a_second_guest_that_a_command_has_made() {
     let mut lab = Cluster::start_with(3, &[guest("web")], || Some(FakeDisk::with_pool()));
-    let digest = lab.state(0, |it| it.guest(WEB).unwrap().spec.kernel);
-    let spec = guest_spec(&guest("nas"), &|_| Some(digest)).unwrap();
-    lab.execute(Operation::CreateGuest { spec });
+    let digest = lab.state(0, |it| it.definition(WEB).kernel);
+    let nas = new_guest(&guest("nas"), &[], &|_| Some(digest)).unwrap();
+    lab.execute(test_kit::create(nas));
     lab.run_until("it is stored", |lab| {
         (0..3).all(|board| is_stored(lab, board, digest))
     });

@@ -3,7 +3,7 @@
 use cluster_proto::ids::{GroupId, GuestId};
 use cluster_proto::manifest::{Backing, Guest};
 use cluster_proto::state::types::{
-    GroupSpec, Manager, Operation, Outcome, Template, VolumeOptions,
+    Draft, GroupSpec, Manager, NewGuest, Operation, Outcome, VolumeOptions,
 };
 use storage::dataset_info::{Metadata, Role};
 use storage::requests::OnFailure;
@@ -68,6 +68,25 @@ fn group(size: u8) -> GroupSpec {
     }
 }
 
+/// Replaces the packaged guest by a group that has it as its template, with these options for its volumes.
+fn create_group(lab: &mut Cluster, size: u8, options: &[VolumeOptions]) {
+    let guest = GuestId(0);
+    let mut template = NewGuest::new("model".try_into().unwrap(), 0);
+    lab.state(0, |it| {
+        template.settings = it.guest(guest).unwrap().settings;
+        template.definition = it.definition(guest).clone();
+    });
+    template.definition.set_volume_options(options);
+    lab.execute(Operation::DeleteGuest { guest });
+    let draft = Draft::Group {
+        group: None,
+        spec: group(size),
+        template,
+    };
+    let outcome = lab.submit(test_kit::commit(&draft));
+    assert_eq!(outcome, Outcome::Done { number: 0 });
+}
+
 /// A group of two, whose members wait until the boards get the template.
 fn start(backing: Backing) -> Cluster {
     let model = [Guest {
@@ -83,21 +102,13 @@ fn start(backing: Backing) -> Cluster {
     lab.run_until("the pools are recorded", |lab| {
         lab.state(0, |it| it.disks.pools == it.board_set())
     });
-    let guest = GuestId(0);
     let options = [VolumeOptions {
         is_single_copy_chosen: false,
         is_thin: true,
         template: "debian".try_into().ok(),
         size_mib: 0,
-    }]
-    .into();
-    lab.submit(Operation::SetVolumeOptions { guest, options });
-    let spec = group(2);
-    let template = Template::Adopt { guest };
-    assert_eq!(
-        lab.submit(Operation::CreateGroup { spec, template }),
-        Outcome::Done { number: 0 }
-    );
+    }];
+    create_group(&mut lab, 2, &options);
     lab.run_ms(300);
     assert!(stored(&lab).is_empty() && lab.state(0, |it| it.guests().all(|it| it.2.failures == 0)));
     (0..BOARDS.into()).for_each(|board| snapshot(&lab, board, "base", Role::Template("debian")));
@@ -140,10 +151,7 @@ fn a_member_with_firmware_gets_variables_without_a_template() {
         lab.state(0, |it| it.disks.pools == it.board_set())
     });
     CONFIRMED.set(0);
-    lab.execute(Operation::CreateGroup {
-        spec: group(1),
-        template: Template::Adopt { guest: GuestId(0) },
-    });
+    create_group(&mut lab, 1, &[]);
     lab.run_until("the member sets a variable", |_| CONFIRMED.get() > 0);
     assert_eq!(stored(&lab).len(), 2);
 }

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::manifest::Guest;
-use cluster_proto::state::types::{Operation, Outcome};
+use cluster_proto::state::types::{GuestSettings, Operation, Outcome};
 
 use super::cluster::{Cluster, Hop};
 use crate::net::datagram::{self, BULK_PORT};
@@ -37,9 +37,8 @@ impl Cluster {
         cluster
             .from_tool
             .push([&[0xff; 6][..], &CLIENT_MAC, &[0x88, 0xb5], &[0; 46]].concat());
-        let mut spec = cluster.state(0, |state| state.guest(WEB).unwrap().spec.clone());
-        spec.allowed = BoardSet(0b111);
-        cluster.execute(Operation::revise(WEB, spec, false));
+        let allow_all = |it: &mut GuestSettings| it.allowed = BoardSet(0b111);
+        cluster.execute(cluster.state(0, |state| test_kit::revise(state, WEB, allow_all)));
         cluster.let_guest_check_its_memory();
         cluster
     }

@@ -9,7 +9,7 @@ use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::fault::Fault;
-use cluster_proto::state::types::{self, VolumeKind};
+use cluster_proto::state::types::VolumeKind;
 use el2_hyp::lock::Mutex;
 use storage::VolumeName;
 
@@ -109,9 +109,7 @@ impl<D: DiskDriver> Replicator<D> {
         let (version, mut is_finished) = (state.index.0 + 1, true);
         for (id, ..) in state.guests() {
             let replicas = state.replicas(id);
-            let Some(replicas) =
-                replicas.filter(|it| it.boards.has(board) && !state.is_successor(id))
-            else {
+            let Some(replicas) = replicas.filter(|it| it.boards.has(board)) else {
                 continue;
             };
             match self.create_group(state, id, slot_of(id)) {
@@ -450,8 +448,7 @@ fn local_volumes(
     id: GuestId,
     board: BoardId,
 ) -> impl Iterator<Item = &str> {
-    let is_local =
-        move |it: &&types::Volume| (it.guest, it.kind, it.board) == (id, VolumeKind::Local, board);
-    let local = state.volumes.iter().flatten().filter(is_local);
+    let local = state.definition(id).volumes_of_kind(VolumeKind::Local);
+    let local = local.filter(move |it| it.board == board);
     local.map(|volume| volume.name.as_str())
 }

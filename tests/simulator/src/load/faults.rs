@@ -45,17 +45,15 @@ impl Faults {
     pub fn new(seed: u64, living: &mut WeekRun<'_>) -> Self {
         let guests: Vec<_> = living.places.guests().map(|it| it.0).collect();
         for guest in guests {
-            let place = &mut living.places.guests[guest.at()].guest;
-            let place = place.as_mut().expect("a guest");
-            let all = place.spec.vcpus * 100;
-            let extensions = &mut living.places.extensions[guest.at()];
+            let all = living.places.definition(guest).vcpus * 100;
+            let place = living.places.guest_mut(guest).expect("a guest");
             match guest.at() % 8 {
-                0 => extensions.stay = true,
+                0 => place.settings.stay = true,
                 1 | 2 => place.share.cap = all / 2,
                 3 => {
                     let (least, most) = (50, all);
                     place.share.cap = least;
-                    extensions.limits = Some(CapLimits { least, most });
+                    place.limits = Some(CapLimits { least, most });
                 }
                 _ => {}
             }

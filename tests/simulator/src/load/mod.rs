@@ -15,7 +15,7 @@ use cluster_proto::placement::{Choice, choose};
 use cluster_proto::service::load::{BoardLoad, GuestLoad, PERIOD};
 use cluster_proto::shares::share_of;
 use cluster_proto::state::ClusterState;
-use cluster_proto::state::types::{Board, Capacity, GuestSpec, Phase};
+use cluster_proto::state::types::{Board, Capacity, NewGuest, Phase};
 
 use crate::dice::Dice;
 pub use judge::Violation;
@@ -143,8 +143,7 @@ impl Week {
         let mut places = Places::new();
         places.boards[..self.boards].fill_with(|| Some(board(self.cores)));
         for (at, life) in self.guests.iter().enumerate() {
-            let spec = spec(at, life);
-            let id = GuestId(places.create_guest(&spec).expect("a place"));
+            let id = GuestId(places.create_guest(&new_guest(at, life)).expect("a place"));
             let Choice::Board(to) = choose(&places, id) else {
                 panic!("no room for guest {at}");
             };
@@ -243,7 +242,7 @@ impl Week {
 /// Has a guest run there from the beginning.
 fn put(places: &mut Places, guest: GuestId, to: BoardId) {
     let tenure = places.tenure(to);
-    let guest = places.guests[guest.at()].guest.as_mut().expect("a guest");
+    let guest = places.guest_mut(guest).expect("a guest");
     (guest.phase, guest.owner, guest.tenure) = (Phase::Running, to, tenure);
 }
 
@@ -256,15 +255,9 @@ fn board(cores: u16) -> Board {
     }
 }
 
-fn spec(at: usize, life: &GuestDemand) -> GuestSpec {
-    GuestSpec {
-        vcpus: life.vcpus,
-        ..GuestSpec::new(
-            format!("guest{at}")
-                .as_str()
-                .try_into()
-                .expect("a short name"),
-            life.memory_mib,
-        )
-    }
+fn new_guest(at: usize, life: &GuestDemand) -> NewGuest {
+    let name = format!("guest{at}").as_str().try_into();
+    let mut guest = NewGuest::new(name.expect("a short name"), life.memory_mib);
+    guest.definition.vcpus = life.vcpus;
+    guest
 }

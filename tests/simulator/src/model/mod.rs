@@ -189,7 +189,7 @@ impl Situation {
             }
             state.membership = membership;
             for guest in 0..GUESTS as u8 {
-                let made = state.create_guest(&World::spec(guest));
+                let made = state.create_guest(&World::new_guest(guest));
                 assert!(made.is_ok(), "the model's guests fit");
             }
         });

@@ -8,7 +8,8 @@ use cluster_proto::limits::GROUPS;
 use cluster_proto::placement::fits_except;
 use cluster_proto::service::load::{PERIOD, STALE};
 use cluster_proto::state::types::{
-    Backends, Command, Group, GroupObstacle, HealthCheck, Operation, Phase, ServiceChange, Wanted,
+    Backends, Command, Group, GroupObstacle, HealthCheck, Observation, Operation, Phase,
+    ServiceChange, Wanted,
 };
 
 use crate::machine::{GUESTS, SimNode, SimState};
@@ -131,6 +132,11 @@ fn taken_down(state: &SimState, command: &Command) -> GuestSet {
     match *command {
         Command::Retire { guest, .. }
         | Command::Stop { guest, .. }
+        | Command::Observe {
+            guest,
+            seen: Observation::ShutdownFailed { .. },
+            ..
+        }
         | Command::Operate {
             operation: Operation::Restart { guest } | Operation::Want { guest, .. },
             ..

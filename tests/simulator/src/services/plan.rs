@@ -1,10 +1,11 @@
 //! What operators and clients do to services and groups while a run's faults happen.
 
-use cluster_proto::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, ServiceId};
+use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId};
 use cluster_proto::state::types::{
-    AddressRange, Backends, GroupSpec, HealthCheck, MachineOptions, Manager, NicAddress, Operation,
-    PowerOffAction, Protocol, SERVICE_MAC_PREFIX, ServicePort, ServiceSpec, Template, Wanted,
+    AddressRange, Backends, Draft, GroupSpec, HealthCheck, MachineOptions, Manager, NicAddress,
+    Operation, PowerOffAction, Protocol, SERVICE_MAC_PREFIX, ServicePort, ServiceSpec,
 };
+use cluster_proto::wire::codec::whole;
 
 use crate::dice::Dice;
 use crate::machine::GUESTS;
@@ -16,7 +17,7 @@ pub const GROUP: GroupId = GroupId(0);
 /// Its members as back ends.
 pub const MEMBERS: Backends = Backends::Group { group: GROUP };
 /// Its members are copies of the first guest.
-pub const TEMPLATE: Template = Template::Copy { guest: GuestId(0) };
+pub const ORIGINAL: GuestId = GuestId(0);
 
 /// Few names and addresses, so that they are shared and reused all the time.
 const NAMES: u64 = 6;
@@ -70,14 +71,12 @@ pub fn group(min: u8, max: u8) -> GroupSpec {
 /// Lets the first guest, and so the members, share boards.
 #[must_use]
 pub fn drop_anti_affinity() -> Operation {
+    let mut guest = World::new_guest(0);
+    guest.settings.apart = 0;
     Operation::Revise {
-        guest: GuestId(0),
-        name: World::spec(0).name,
-        priority: 0,
-        apart: 0,
-        allowed: BoardSet(0),
-        wanted: Wanted::Running,
-        stay: false,
+        guest: ORIGINAL,
+        name: guest.name,
+        settings: guest.settings,
     }
 }
 
@@ -130,12 +129,12 @@ fn random_operations(dice: &mut Dice, cast: &ClusterSpec) -> Vec<Operation> {
     );
     let create = Operation::CreateGroup {
         spec: random_group(dice),
-        template: TEMPLATE,
+        original: ORIGINAL,
     };
     let update = Operation::UpdateGroup {
         group: GROUP,
         spec: random_group(dice),
-        template: on.then_some(TEMPLATE),
+        original: on.then_some(ORIGINAL),
     };
     let roll = Operation::RollGroup {
         group: GROUP,
@@ -205,8 +204,12 @@ pub(super) fn add_shutdowns(dice: &mut Dice, plan: &mut Plan) {
         let action = [PowerOffAction::Restart, PowerOffAction::Stop][dice.pick(2)];
         *operation = match &*operation {
             _ if dice.chance(500_000) => continue,
-            Operation::CreateGuest { spec } => {
-                Operation::create_guest(spec.clone(), MachineOptions::uefi([1; 16]))
+            Operation::Commit { part } => {
+                let Ok(Draft::Create { mut guest }) = whole(&part.bytes) else {
+                    continue;
+                };
+                guest.definition.machine = MachineOptions::uefi([1; 16]);
+                test_kit::create(guest)
             }
             &Operation::CancelMove { guest } => Operation::SetPowerOffAction { guest, action },
             &(Operation::Restart { guest } | Operation::Want { guest, .. }) => {
@@ -232,7 +235,7 @@ pub(super) fn add_services(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan)
     let mut operations = Vec::from_iter(dice.chance(800_000).then(drop_anti_affinity));
     operations.push(Operation::CreateGroup {
         spec: random_group(dice),
-        template: TEMPLATE,
+        original: ORIGINAL,
     });
     for number in 0..dice.between(1, NAMES) as u8 {
         operations.push(Operation::CreateService {

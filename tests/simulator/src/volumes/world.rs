@@ -9,8 +9,8 @@ use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::{SECTOR, SEGMENT};
 use cluster_proto::state::types::{
-    Command, Entry, GuestSpec, Observation, Operation, Phase, Replica, ReplicaRules, RequestId,
-    SetChange, Volume, VolumeKind,
+    Command, Entry, NewGuest, Observation, Operation, Phase, Replica, ReplicaRules, RequestId,
+    SetChange, VolumeKind,
 };
 
 use super::Plan;
@@ -175,24 +175,13 @@ impl World {
                 edition: 0,
             });
         }
-        let spec = GuestSpec {
-            allowed: BoardSet((1 << (2 * self.boards.len())) - 1),
-            kernel: [1; 32],
-            ..GuestSpec::new("db".try_into().expect("short"), 2)
-        };
-        self.submit(Operation::CreateGuest { spec });
-        for name in NAMES {
-            self.submit(Operation::CreateVolume {
-                volume: Volume {
-                    name: name.try_into().expect("short"),
-                    guest: GUEST,
-                    kind: VolumeKind::Replicated,
-                    board: BoardId(0),
-                    size_mib: 0,
-                    image: [0; 32],
-                },
-            });
-        }
+        let mut guest = NewGuest::new("db".try_into().expect("short"), 2);
+        let allowed = BoardSet((1 << (2 * self.boards.len())) - 1);
+        (guest.settings.allowed, guest.replicas.among) = (allowed, allowed);
+        guest.definition.kernel = [1; 32];
+        let volumes = NAMES.map(|name| test_kit::volume(name, VolumeKind::Replicated, 0));
+        guest.definition.volumes.extend(volumes);
+        self.submit(test_kit::create(guest));
         let copies = self.boards.len() as u8;
         self.rule(|rules| rules.copies = copies);
     }

@@ -1,11 +1,12 @@
 //! What happens to boards from outside: power, sleep, orders.
 
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Incarnation};
+use cluster_proto::manifest::Mac;
 use cluster_proto::node::{FrameKey, Local, Recovered, Setup};
 use cluster_proto::package::PackageOutline;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, GuestSpec, Membership, Operation, Reason, RequestId, Volume, VolumeKind,
+    Board, Capacity, Membership, NewGuest, Operation, Reason, RequestId, Volume, VolumeKind,
 };
 
 use super::{ClusterSpec, Packed, ScheduledEvent, World};
@@ -47,40 +48,29 @@ impl World {
         }
         state.membership = membership;
         for at in 0..cast.guests {
-            let spec = Self::spec(at);
-            let made = state.create_guest(&spec);
+            let mut guest = Self::new_guest(at);
+            if at == 3 {
+                guest.definition.volumes.extend([Volume {
+                    size_mib: 64,
+                    ..test_kit::volume("data", VolumeKind::Local, 0)
+                }]);
+            }
+            let made = state.create_guest(&guest);
             assert!(made.is_ok(), "the manifest's guests fit");
-        }
-        if cast.guests > 3 {
-            let volume = Volume {
-                name: "data".try_into().unwrap_or_default(),
-                guest: GuestId(3),
-                kind: VolumeKind::Local,
-                board: BoardId(0),
-                size_mib: 64,
-                image: [0; 32],
-            };
-            assert!(
-                state.create_volume(&volume).is_ok(),
-                "the manifest's volume fits"
-            );
         }
     }
 
     /// A guest's description: later ones matter more, and the first two stay apart.
     #[must_use]
-    pub fn spec(at: u8) -> GuestSpec {
-        GuestSpec {
-            priority: at,
-            apart: u8::from(at < 2),
-            mac: [2, 0, 0, 0, 0, at],
-            kernel: [at; 32],
-            command_line: "console=ttyAMA0".try_into().unwrap_or_default(),
-            ..GuestSpec::new(
-                format!("guest{at}").as_str().try_into().unwrap_or_default(),
-                300 + 100 * u32::from(at % 3),
-            )
-        }
+    pub fn new_guest(at: u8) -> NewGuest {
+        let name = format!("guest{at}").as_str().try_into().unwrap_or_default();
+        let mut guest = NewGuest::new(name, 300 + 100 * u32::from(at % 3));
+        (guest.settings.priority, guest.settings.apart) = (at, u8::from(at < 2));
+        let mac = Mac::new([2, 0, 0, 0, 0, at]).expect("a station's address");
+        guest.definition.nics.extend([mac.into()]);
+        guest.definition.kernel = [at; 32];
+        guest.definition.command_line = "console=ttyAMA0".try_into().unwrap_or_default();
+        guest
     }
 
     /// The cast as the package of `board` describes it.

@@ -1,7 +1,7 @@
 //! The commands that operators can submit to the log.
 
 use cluster_proto::ids::{
-    BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId,
+    BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId,
 };
 
 use super::addresses::NicAddresses;
@@ -54,7 +54,7 @@ tagged! {
             volume: Volume,
         },
         8 => DeleteVolume {
-            volume: VolumeId,
+            volume: u16,
         },
         9 => HoldImage {
             digest: Digest,

@@ -1,7 +1,5 @@
 //! Guests' volumes.
 
-use cluster_proto::ids::VolumeId;
-
 use super::ClusterState;
 use super::records::{Denied, Phase, Volume, VolumeKind};
 
@@ -50,10 +48,10 @@ impl ClusterState {
             .position(Option::is_none)
     }
 
-    pub(super) fn delete_volume(&mut self, id: VolumeId) -> Result<u16, Denied> {
+    pub(super) fn delete_volume(&mut self, id: u16) -> Result<u16, Denied> {
         let slot = self
             .volumes
-            .get(usize::from(id.0))
+            .get(usize::from(id))
             .and_then(Option::as_ref)
             .ok_or(Denied::Unknown)?;
         if self
@@ -71,8 +69,8 @@ impl ClusterState {
         {
             options.volumes.remove(disk);
         }
-        self.volumes[usize::from(id.0)] = None;
+        self.volumes[usize::from(id)] = None;
         self.interrupt_keeping(guest);
-        Ok(id.0)
+        Ok(id)
     }
 }

@@ -28,9 +28,9 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, Micros};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
-use cluster_proto::state::types::{DeviceSpec, Digest, Operation, Outcome};
+use cluster_proto::state::types::{Denied, Digest, Draft, Operation, Outcome};
 use cluster_proto::wire::auth::{Authenticator as _, ClusterKey};
-use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
+use cluster_proto::wire::codec::Writer;
 use cluster_proto::wire::frame::MAX_BODY;
 use cluster_proto::wire::message::{PageHead, read_echoes};
 use cluster_proto::wire::note::read_notes;
@@ -46,7 +46,7 @@ use crate::{
 use channel::broken;
 pub use follower::Follower;
 pub use names::parse_name;
-pub(crate) use names::{SUCCESSOR_SUFFIX, successor_name, template_name};
+pub(crate) use names::template_name;
 pub use time_of_day::{ClusterTime, TimeSource};
 pub use view::{BoardReport, ClusterView};
 
@@ -344,30 +344,6 @@ impl Client {
         Ok(reported?.flatten())
     }
 
-    /// Queries the devices with which that board would start the guest; `None` if it does not answer.
-    pub fn device_spec(&mut self, board: BoardId, guest: GuestId) -> Result<Option<DeviceSpec>> {
-        Ok(self.ask_device_spec(board, guest)?.flatten())
-    }
-
-    /// The same, with an outer `None` if the board does not answer.
-    pub fn ask_device_spec(
-        &mut self,
-        board: BoardId,
-        guest: GuestId,
-    ) -> Result<Option<Option<DeviceSpec>>> {
-        self.query(
-            board,
-            &ServiceMessage::AskGear { guest },
-            |message| match message {
-                ServiceMessage::Geared {
-                    guest: of,
-                    devices: device_spec,
-                } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
-                _ => None,
-            },
-        )
-    }
-
     /// Sends a service message repeatedly until `answer` accepts a reply from that board; `None` after a short timeout.
     pub fn query<T>(
         &mut self,
@@ -413,6 +389,26 @@ impl Client {
     /// [`Code::Timeout`] if no answer comes. The operation may still have been applied.
     pub fn propose(&mut self, operation: Operation) -> Result<Outcome> {
         self.guard_operation(&operation)?;
+        self.order(operation)
+    }
+
+    /// Proposes the operations of a draft. Returns the first refusal, or the outcome of its commit.
+    pub(crate) fn propose_draft(&mut self, draft: &Draft) -> Result<Outcome> {
+        self.guard_draft(draft)?;
+        let id = secret::random_number().code(Code::Failed)?;
+        let mut outcome = Outcome::Refused {
+            why: Denied::Invalid,
+        };
+        for operation in draft.operations(id).unwrap_or_default() {
+            outcome = self.order(operation)?;
+            if let Outcome::Refused { .. } = outcome {
+                break;
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn order(&mut self, operation: Operation) -> Result<Outcome> {
         tracing::debug!(?operation, "proposing");
         match self.ask(Question::Order(operation.clone()), TIMEOUT)? {
             Some(Response::Outcome(outcome)) => {

@@ -3,14 +3,10 @@
 use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId};
 use cluster_proto::manifest::{self, OutOfRange};
 use cluster_proto::placement::Verdict;
-pub use cluster_proto::state::types::SUCCESSOR_SUFFIX;
 use cluster_proto::state::types::{EventKind, Group, Guest, Name, Service};
 
 use crate::cluster::words;
 use crate::{ClusterView, Code, Error, Result};
-
-/// The longest name that the cluster state holds.
-const NAME_BYTES: usize = 63;
 
 impl ClusterView {
     /// The name of a board, also of one that was removed.
@@ -26,10 +22,7 @@ impl ClusterView {
     /// The name of a guest.
     pub fn guest_name(&self, guest: GuestId) -> String {
         let known = self.state.guest(guest);
-        known.map_or_else(
-            || format!("guest {guest}"),
-            |guest| guest.spec.name.to_string(),
-        )
+        known.map_or_else(|| format!("guest {guest}"), |guest| guest.name.to_string())
     }
 
     /// Describes a placement verdict in a sentence that starts with the board's name.
@@ -57,7 +50,7 @@ impl ClusterView {
     /// # Errors
     /// There is none.
     pub fn guest_named(&self, name: &str) -> Result<GuestId> {
-        let found = self.visible_guests().find(|it| it.1.spec.name == name);
+        let found = self.visible_guests().find(|it| it.1.name == name);
         found.map(|it| it.0).ok_or_else(|| self.no_guest(name))
     }
 
@@ -72,11 +65,7 @@ impl ClusterView {
             let why = format!("{name} is a board, not a guest: `hearth status` shows how it is");
             return Code::NotFound.error(why);
         }
-        let names: Vec<_> = self
-            .visible_guests()
-            .filter(|it| !self.state.is_successor(it.0))
-            .map(|it| it.1.spec.name.as_str())
-            .collect();
+        let names: Vec<_> = self.visible_guests().map(|it| it.1.name.as_str()).collect();
         unknown("guest", name, &names)
     }
 
@@ -163,10 +152,4 @@ pub fn template_name(group: &str) -> String {
 pub fn parse_name(text: &str) -> Result<Name, OutOfRange> {
     manifest::Name::new(text)?;
     text.try_into().map_err(|_| OutOfRange::Name)
-}
-
-/// The name of a guest's successor.
-pub fn successor_name(name: &str) -> String {
-    let kept = name.len().min(NAME_BYTES - SUCCESSOR_SUFFIX.len());
-    format!("{}{SUCCESSOR_SUFFIX}", &name[..kept])
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::client::{Question, gather};
-use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, GuestSet};
-use cluster_proto::limits::EVENTS;
+use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, GuestSet, Uid};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
@@ -15,7 +14,6 @@ use cluster_proto::wire::note::Note;
 use hearth_pack::FullClusterState;
 
 use super::{Response, TIMEOUT};
-use crate::cluster::devices::{devices_of, ram_mib};
 use crate::{Client, Code, Result};
 
 /// How often a read of the cluster state starts over because the state has changed between its pages.
@@ -193,40 +191,20 @@ impl ClusterView {
     pub fn has_new_instance(&self, name: &str, earlier: &Self) -> bool {
         let is_owned = |view: &Self| view.guest_named(name).is_ok_and(|id| view.is_owned(id));
         self.era != earlier.era
-            || self.named_at(name) > Some(earlier.state.index.0)
+            || self
+                .guest_uid(name)
+                .is_some_and(|it| Some(it) != earlier.guest_uid(name))
             || is_owned(self) && !is_owned(earlier)
     }
 
-    /// The latest log index at which a guest, group or service may have got this name, by its creation or a rename.
-    /// That tells it from an earlier one of its name.
-    pub(crate) fn named_at(&self, name: &str) -> Option<u64> {
-        match self.guest_named(name) {
-            Ok(id) => self.state.named_at(id).map(|it| it.0),
-            Err(_) => self.named_at_by_events(name),
-        }
-    }
-
-    /// The same for a group or a service, which has no creation ID.
-    fn named_at_by_events(&self, name: &str) -> Option<u64> {
-        let events = &self.state.events;
-        let creations = events.iter().filter(|it| {
-            it.name == name
-                && matches!(it.what, EventKind::GroupCreated | EventKind::ServiceCreated)
-        });
-        // A full list may have dropped any earlier event.
-        let oldest = events.iter().next().filter(|_| events.len() == EVENTS);
-        Some(creations.last().or(oldest)?.index.0)
+    /// The ID of the guest that has this name.
+    pub(crate) fn guest_uid(&self, name: &str) -> Option<Uid> {
+        Some(self.state.guest(self.guest_named(name).ok()?)?.uid())
     }
 
     /// The memory that a guest sees, without its flash and overlays. It is 0 if there is no such guest.
     pub(crate) fn ram_mib(&self, guest: GuestId) -> u32 {
-        let (machine, devices) = (
-            self.state.machine_options(guest),
-            devices_of(&self.state, guest),
-        );
-        self.state
-            .guest(guest)
-            .map_or(0, |it| ram_mib(&it.spec, machine, &devices))
+        self.state.definition(guest).ram_mib()
     }
 
     /// Whether a guest's group is about to delete it.

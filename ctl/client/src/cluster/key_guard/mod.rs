@@ -8,11 +8,10 @@ mod rules;
 
 use cluster_proto::ids::{BoardId, Era, GuestId, GuestSet, Index};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::state::types::{Digest, Operation, VolumeKind};
+use cluster_proto::state::types::{Definition, Digest, Draft, Operation};
 use cluster_proto::wire::message::Role;
 use hearth_pack::{FullClusterState, secret};
 
-use crate::cluster::connection::{SUCCESSOR_SUFFIX, successor_name};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 const NAME_PREFIX: &str = "hearth-key-";
@@ -66,42 +65,30 @@ fn is_reserved(name: &str) -> bool {
 /// The name of the key's volume, if this guest has it.
 pub fn key_volume(state: &FullClusterState, guest: GuestId) -> Option<&str> {
     // An ephemeral disk's name is derived from names that any operator can choose.
-    let stored = state
-        .volumes_of(guest)
-        .filter(|it| it.kind != VolumeKind::Ephemeral);
+    let stored = state.definitions_of(guest).flat_map(Definition::stored);
     stored
         .map(|it| it.name.as_str())
         .find(|it| is_key_volume(it))
 }
 
-/// Whether a guest has the key's volume, or is about to get it. The server's pending successor has it too.
+/// Whether a guest has the key's volume, or gets it at its next start.
 pub fn holds_key(state: &FullClusterState, guest: GuestId) -> bool {
-    key_volume(state, guest).is_some() || is_unfinished_server(state, guest)
-}
-
-/// Creating a guest takes several log entries. Until the last one, a server guest is named after its key's volume, so
-/// that it is marked from the first.
-pub(crate) fn is_unfinished_server(state: &FullClusterState, guest: GuestId) -> bool {
-    state
-        .guest(guest)
-        .is_some_and(|it| is_key_volume(&it.spec.name))
+    key_volume(state, guest).is_some()
 }
 
 /// The server guest, whatever it is called now.
 pub fn server_guest(state: &FullClusterState) -> Option<GuestId> {
-    let guests = state
+    state
         .guests()
-        .filter(|it| !it.2.spec.name.ends_with(SUCCESSOR_SUFFIX));
-    guests
         .map(|it| it.0)
-        .find(|it| holds_key(state, *it) && !state.is_successor(*it))
+        .find(|it| holds_key(state, *it))
 }
 
 /// What belongs to the server guest in one cluster state.
 #[derive(Clone, Default)]
 struct Marks {
     server: Option<GuestId>,
-    /// The server and its successor, even while that has no volumes yet.
+    /// The guests that have the key's volume.
     guests: GuestSet,
     volumes: Vec<String>,
     templates: Vec<String>,
@@ -111,29 +98,18 @@ struct Marks {
 
 impl Marks {
     fn of(state: &FullClusterState) -> Self {
-        let holders = Vec::from_iter(state.guests().filter(|it| holds_key(state, it.0)));
-        let successors = Vec::from_iter(holders.iter().map(|it| successor_name(&it.2.spec.name)));
-        let pending = state.guests().filter(|it| {
-            successors
-                .iter()
-                .any(|name| it.2.spec.name == name.as_str())
-        });
-        let guests: GuestSet = (holders
-            .iter()
-            .flat_map(|it| [Some(it.0), state.successor(it.0)]))
-        .flatten()
-        .chain(pending.map(|it| it.0))
-        .collect();
+        let guests = state.guests().map(|it| it.0);
+        let guests: GuestSet = guests.filter(|it| holds_key(state, *it)).collect();
         let volumes = || {
-            let all = guests.iter().flat_map(|it| state.volumes_of(it));
-            all.filter(|it| it.kind != VolumeKind::Ephemeral)
+            let all = guests.iter().flat_map(|it| state.definitions_of(it));
+            all.flat_map(Definition::stored)
         };
         Self {
             server: server_guest(state),
             guests,
             volumes: volumes().map(|it| it.name.to_string()).collect(),
             templates: volumes()
-                .filter_map(|it| Some(state.volume_template(it)?.to_string()))
+                .filter_map(|it| Some(it.options.template.as_ref()?.to_string()))
                 .collect(),
             configuration: state.configuration().copied(),
         }
@@ -236,15 +212,21 @@ impl Client {
     }
 
     pub(super) fn guard_operation(&mut self, operation: &Operation) -> Result<()> {
-        // A task may have run for hours since its last view, and the server may have got its guest's number meanwhile.
-        if self.guard.authority < Authority::Admin {
-            self.refresh_marks()?;
-        }
+        self.refresh_marks()?;
         self.policy().operation(operation)
     }
 
+    pub(super) fn guard_draft(&mut self, draft: &Draft) -> Result<()> {
+        self.refresh_marks()?;
+        self.policy().draft(draft)
+    }
+
     /// Asks the leader for its commit index, and reads the cluster state only if the marks do not hold up to that.
+    /// A task may have run for hours since its last view, and the server may have got its guest's number meanwhile.
     fn refresh_marks(&mut self) -> Result<()> {
+        if self.guard.authority == Authority::Admin {
+            return Ok(());
+        }
         // A board that no longer leads may be cut off, with a state that never changes.
         if let Some((board, era, index)) = self.guard.source
             && let Some(report) = self.peers(board)?
@@ -319,20 +301,11 @@ impl Policy<'_> {
         }
     }
 
-    /// The server's successor and its further replicas get the volumes that it has already.
+    /// The server's new definitions and its further replicas get the volumes that it has already.
     fn new_volume(&self, name: &str) -> Result<()> {
         match self.marks.has_volume(name) {
             true => self.volume(name, Use::Reach),
             false => self.volume(name, Use::Copy),
-        }
-    }
-
-    fn guest_name(&self, name: &str) -> Result<()> {
-        match is_key_volume(name) && !self.client.guard.is_unlocked {
-            true => Err(Code::Refused.error(format!(
-                "the name {name} is reserved for the server guest: choose another"
-            ))),
-            false => Ok(()),
         }
     }
 

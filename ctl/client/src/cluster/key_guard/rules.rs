@@ -5,7 +5,7 @@ use cluster_proto::service::ServiceMessage as Message;
 use cluster_proto::service::guest_agent::GuestAgentCommand;
 use cluster_proto::service::jobs::{ExportMode, ImportTarget, JobRequest, JobTask, Origin};
 use cluster_proto::state::types::{
-    Backends, Manager, Name, Operation, PowerOffAction, Template, VolumeKind, Wanted,
+    Backends, Definition, Draft, Manager, Name, Operation, PowerOffAction, Wanted,
 };
 use cluster_proto::wire::codec::whole;
 
@@ -33,7 +33,6 @@ pub(super) fn is_harmless(message: &Message<'_>) -> bool {
             | Message::AskDatasets { .. }
             | Message::AskDisk {}
             | Message::AskFull {}
-            | Message::AskGear { .. }
             | Message::AskGuestHealth {}
             | Message::AskHealth {}
             | Message::AskImage { tool: 0, .. }
@@ -62,15 +61,14 @@ impl Policy<'_> {
             | SetManager {
                 guest,
                 manager: Manager::Kubernetes | Manager::Trial,
-            } => self.guest(guest, Use::Copy),
-            CreateGroup { ref template, .. }
-            | UpdateGroup {
-                template: Some(ref template),
-                ..
-            } => {
-                let (Template::Adopt { guest } | Template::Copy { guest }) = *template;
-                self.guest(guest, Use::Copy)
             }
+            | CreateGroup {
+                original: guest, ..
+            }
+            | UpdateGroup {
+                original: Some(guest),
+                ..
+            } => self.guest(guest, Use::Copy),
             DeleteGuest { guest }
             | Want {
                 guest,
@@ -92,7 +90,7 @@ impl Policy<'_> {
             | SetStopTimeout { guest, .. }
             | Restart { guest }
             | Scale { guest, .. }
-            | Equip { guest, .. }
+            | DiscardChange { guest, .. }
             | Limit { guest, .. }
             | Force { guest, .. }
             | ForceFormer { guest, .. }
@@ -105,7 +103,7 @@ impl Policy<'_> {
             | ReplicateStopped { guest, .. }
             | LocalizeStopped { guest, .. }
             | ProvideVolumes { guest, .. }
-            | PreferApart { guest, .. }
+            | Revise { guest, .. }
             | SetManager { guest, .. }
             | SetVolumeOptions { guest, .. }
             | PlaceReplicas { guest, .. }
@@ -114,28 +112,10 @@ impl Policy<'_> {
             | StartAfter { guest, .. }
             | SetPolicy { guest, .. }
             | DescribeHome { guest, .. } => self.guest(guest, Use::Reach),
-            Revise {
-                guest, ref name, ..
-            } => self.guest(guest, Use::Reach).and(self.guest_name(name)),
-            Replace { guest, by, .. } => self.reach([guest, by]),
-            SetAddresses {
-                guest, replaces, ..
-            } => self.reach(replaces.into_iter().chain([guest])),
             CreateService { ref spec } | UpdateService { ref spec, .. } => match spec.backends {
                 Backends::Guests { guests } => self.reach(guests.iter()),
                 Backends::Group { .. } => Ok(()),
             },
-            CreateGuest { ref spec } | CreateMachine { ref spec, .. } => {
-                self.guest_name(&spec.name)?;
-                self.image(&spec.kernel).and(self.image(&spec.initrd))
-            }
-            CreateVolume { ref volume } => {
-                self.guest(volume.guest, Use::Reach)?;
-                match volume.kind {
-                    VolumeKind::Ephemeral => self.image(&volume.image),
-                    _ => self.new_volume(&volume.name),
-                }
-            }
             // Whoever drains or balances boards moves the server along with the other guests.
             Migrate { .. }
             | CancelMove { .. }
@@ -155,6 +135,29 @@ impl Policy<'_> {
             | RecordVerification { .. } => Ok(()),
             _ => self.require_admin(UNLISTED),
         }
+    }
+
+    /// A draft is checked whole. Its `Stage` and `Commit` are opaque, so only an admin may submit those directly.
+    pub(super) fn draft(&self, draft: &Draft) -> Result<()> {
+        match draft {
+            Draft::Create { guest } => {
+                let is_copy = matches!(guest.manager, Manager::Kubernetes | Manager::Trial);
+                self.definition(&guest.definition, is_copy)
+            }
+            Draft::Change { change } => {
+                self.guest(change.guest, Use::Reach)?;
+                self.definition(&change.definition, false)
+            }
+            Draft::Group { template, .. } => self.definition(&template.definition, true),
+        }
+    }
+
+    fn definition(&self, definition: &Definition, is_copy: bool) -> Result<()> {
+        definition.images().try_for_each(|it| self.image(it))?;
+        definition.stored().try_for_each(|it| match is_copy {
+            true => self.volume(&it.name, Use::Copy),
+            false => self.new_volume(&it.name),
+        })
     }
 
     pub(super) fn message(&self, message: &Message<'_>) -> Result<()> {

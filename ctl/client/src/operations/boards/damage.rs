@@ -104,7 +104,7 @@ impl Damage {
         unix_ms: u64,
     ) -> Self {
         let state = &view.state;
-        let mut volumes = state.volumes.iter().flatten();
+        let mut volumes = state.volumes();
         // A snapshot is listed as `VOLUME@NAME`.
         let name = finding.volume.split('@').next().unwrap_or_default();
         let known = volumes.find(|it| it.name == name && state.boards_of(it).has(board));

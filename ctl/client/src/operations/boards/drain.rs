@@ -61,7 +61,7 @@ fn add_failovers(steps: &mut Vec<String>, view: &ClusterView, board: BoardId) ->
         view.board_name(board)
     ));
     for (id, _, guest) in view.state.owned_by(board) {
-        let name = &guest.spec.name;
+        let name = &guest.name;
         if view.has_ready_standby(id) {
             steps.push(format!("{name} resumes on its standby"));
         } else if view.waits_beyond_grace(id) {
@@ -229,7 +229,7 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
         .guests()
         .any(|it| goes(it.2) || view.state.forced_shutdown(it.0).is_some());
     let why = |(id, _, guest): (_, _, &Guest)| {
-        let name = &guest.spec.name;
+        let name = &guest.name;
         if let Some(advice) = view.arm_advice(board) {
             return format!("{name} stays. {advice}");
         }

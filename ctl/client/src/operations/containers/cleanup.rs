@@ -56,12 +56,7 @@ fn remove(client: &mut Client, before: Option<&FullClusterState>, abandoned: Aba
 }
 
 fn volume_names(state: &FullClusterState) -> Vec<&str> {
-    state
-        .volumes
-        .iter()
-        .flatten()
-        .map(|it| it.name.as_str())
-        .collect()
+    state.all_volumes().map(|it| it.name.as_str()).collect()
 }
 
 /// The old templates that no guest needs for going back, during a part of which they have no user. The list is empty
@@ -106,8 +101,8 @@ fn try_remove(
     let disks = disks(client, &view, &[])?;
     // Another guest's volume holds data, even if it is named like an image's.
     let former = before.into_iter().flat_map(|state| {
-        let volumes = state.volumes.iter().flatten();
-        volumes.filter(|it| state.is_container(it.guest))
+        let containers = state.all_definitions().filter(|it| it.1.is_container());
+        containers.flat_map(|it| &it.1.volumes)
     });
     let former = Vec::from_iter(former.map(|it| it.name.as_str()));
     let attached = volume_names(&view.state);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
+use cluster_proto::state::types::Definition;
 use hearth_init_protocol::settings::{Settings, SuppliedFile};
 use hearth_pack::FirmwareStore;
 use hearth_pack::container::{ContainerPin, KnownContainer, read_supplied_file};
@@ -159,7 +160,16 @@ pub(crate) fn settings_of(
     view: &ClusterView,
     guest: GuestId,
 ) -> Result<Option<Settings>> {
-    let Some(digest) = view.state.container_settings(guest) else {
+    settings_in(client, view, view.state.definition(guest))
+}
+
+/// The same for a present or pending definition.
+pub(crate) fn settings_in(
+    client: &mut Client,
+    view: &ClusterView,
+    definition: &Definition,
+) -> Result<Option<Settings>> {
+    let Some(digest) = definition.container_settings() else {
         return Ok(None);
     };
     match FirmwareStore::beside(&client.config().path)
@@ -175,11 +185,12 @@ pub(crate) fn known(
     client: &mut Client,
     view: &ClusterView,
     guest: GuestId,
+    definition: &Definition,
 ) -> Result<Option<KnownContainer>> {
-    Ok(settings_of(client, view, guest)?.and_then(|settings| {
+    Ok(settings_in(client, view, definition)?.and_then(|settings| {
         Some(KnownContainer {
             guest: view.guest_name(guest),
-            pin: ContainerPin::of(&view.state, guest, &settings)?,
+            pin: ContainerPin::of(&view.state, guest, definition, &settings)?,
             settings,
         })
     }))

@@ -10,10 +10,9 @@ use crate::{Client, ClusterView, Result};
 /// A note for each such guest or group, with the command that gives it this tool's init.
 pub(crate) fn older_init_notes(client: &Client, view: &ClusterView) -> Vec<String> {
     let state = &view.state;
-    let guests = state.guests().filter(|(id, _, guest)| {
+    let guests = state.guests().filter(|(id, ..)| {
         state.is_container(*id)
-            && has_older_init(&guest.spec.command_line)
-            && !state.is_successor(*id)
+            && has_older_init(&state.definition(*id).command_line)
             && state.group_of(*id).is_none()
     });
     let notes = guests.filter_map(|(id, ..)| {

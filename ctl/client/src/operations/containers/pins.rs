@@ -19,17 +19,22 @@ pub(crate) fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
 
 /// Pins the container guests and groups that the configuration names, and fetches what they boot.
 pub(crate) fn update(client: &mut Client, view: &ClusterView, lock: &mut Lock) -> Result<()> {
-    if !view.state.guests().any(|it| view.state.is_container(it.0)) {
+    if !view.state.all_definitions().any(|it| it.1.is_container()) {
         return Ok(());
     }
     let (path, mut found) = (client.config().path.clone(), BTreeMap::<_, Vec<_>>::new());
     for name in configured_names(&Source::read(&path)?.text) {
-        let Some((guest, ..)) = view.state.guests().find(|it| it.2.spec.name == *name) else {
+        let Some((guest, ..)) = view.state.guests().find(|it| it.2.name == *name) else {
             continue;
         };
-        for version in view.state.successor(guest).into_iter().chain([guest]) {
-            if let Some(Some(known)) = unless_lost(known(client, view, version))? {
-                fetch_available(client, view, view.state.images_of(version).copied())?;
+        for version in view
+            .state
+            .pending(guest)
+            .into_iter()
+            .chain([view.state.definition(guest)])
+        {
+            if let Some(Some(known)) = unless_lost(known(client, view, guest, version))? {
+                fetch_available(client, view, version.images().copied())?;
                 found.entry(name.clone()).or_default().push(known.pin);
             }
         }

@@ -1,7 +1,5 @@
 //! Turns the events of the cluster state into records with names, times and sentences.
 
-use std::collections::BTreeSet;
-
 use cluster_proto::ids::Index;
 use cluster_proto::service::time::is_time;
 use cluster_proto::state::types::{Event, EventKind, Reason};
@@ -11,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::ClusterView;
 use crate::base::clock::rfc3339;
 use crate::base::ids::ReasonId;
-use crate::cluster::connection::{successor_name, template_name};
 use crate::cluster::words;
 
 /// One event.
@@ -276,16 +273,6 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
 
 /// The events in the cluster state, the oldest first.
 pub(crate) fn records(view: &ClusterView) -> Vec<EventRecord> {
-    let templates = template_names(view);
     let events = view.state.events.iter();
-    let events = events.filter(|it| !templates.contains(it.name.as_str()));
     events.map(|event| EventRecord::of(view, event)).collect()
-}
-
-/// The names under which `apply` has prepared templates. The group's own event follows, and tells more.
-fn template_names(view: &ClusterView) -> BTreeSet<String> {
-    let groups = view.state.events.iter().filter(|it| it.size.is_some());
-    groups
-        .map(|it| successor_name(&template_name(&it.name)))
-        .collect()
 }

@@ -5,8 +5,8 @@ pub mod download;
 pub mod pins;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Digest, MachineOptions, SEED_SERIAL, Volume, VolumeKind};
-use hearth_pack::{FoundImage, FullClusterState, cloud};
+use cluster_proto::state::types::{Definition, Digest, MachineOptions, SEED_SERIAL, Volume};
+use hearth_pack::{FoundImage, cloud};
 
 use crate::{Client, ClusterView, Result};
 use download::download;
@@ -26,7 +26,7 @@ pub struct BootImages {
 impl BootImages {
     /// Reads them from the boards. Returns `None` for a guest with a kernel.
     pub fn download(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Option<Self>> {
-        let mut images = digests(&view.state, id)
+        let mut images = digests(view.state.definition(id))
             .into_iter()
             .map(|it| download(client, view, &it));
         let Some(firmware) = images.next().transpose()? else {
@@ -53,39 +53,35 @@ impl BootImages {
     }
 
     /// The parts in which a guest differs from these.
-    pub fn differences(&self, state: &FullClusterState, id: GuestId) -> Vec<String> {
-        let pairs = self.images().into_iter().zip(digests(state, id));
+    pub fn differences(&self, definition: &Definition) -> Vec<String> {
+        let pairs = self.images().into_iter().zip(digests(definition));
         let images = pairs
             .filter(|(own, other)| own.image.digest.0 != *other)
             .map(|it| it.0.path.display().to_string());
         images
-            .chain((self.machine.uuid != state.machine_options(id).uuid).then(|| "UUID".into()))
+            .chain((self.machine.uuid != definition.machine.uuid).then(|| "UUID".into()))
             .collect()
     }
 }
 
-/// Whether a disk is cloud-init's seed.
-pub fn is_seed(state: &FullClusterState, volume: &Volume) -> bool {
-    volume.kind == VolumeKind::Ephemeral
-        && volume.name == SEED_SERIAL
-        && state.machine_options(volume.guest).has_firmware()
+/// Whether a disk of a definition is cloud-init's seed.
+pub fn is_seed(definition: &Definition, volume: &Volume) -> bool {
+    !volume.is_stored() && volume.name == SEED_SERIAL && definition.machine.has_firmware()
 }
 
-/// The digest of a guest's seed.
-pub fn seed_of(state: &FullClusterState, id: GuestId) -> Option<Digest> {
-    Some(state.volumes_of(id).find(|it| is_seed(state, it))?.image)
+/// The digest of a definition's seed.
+pub fn seed_of(definition: &Definition) -> Option<Digest> {
+    let mut volumes = definition.volumes.iter();
+    Some(volumes.find(|it| is_seed(definition, it))?.image)
 }
 
-/// The digests of a guest's firmware and then its seed, as far as it has them.
-fn digests(state: &FullClusterState, id: GuestId) -> Vec<Digest> {
-    let guest = state
-        .guest(id)
-        .filter(|_| state.machine_options(id).has_firmware());
-    guest
-        .map(|it| it.spec.kernel)
-        .into_iter()
-        .chain(seed_of(state, id))
-        .collect()
+/// The digests of a definition's firmware and then its seed, as far as it has them.
+fn digests(definition: &Definition) -> Vec<Digest> {
+    let firmware = definition
+        .machine
+        .has_firmware()
+        .then_some(definition.kernel);
+    firmware.into_iter().chain(seed_of(definition)).collect()
 }
 
 /// The user that a guest's `[guest.cloud]` names or implies. It comes from the seed, so the guest need be in no file.
@@ -94,7 +90,7 @@ fn digests(state: &FullClusterState, id: GuestId) -> Vec<Digest> {
 /// There is no such guest, or no board supplies its seed.
 pub fn login_user(client: &mut Client, guest: &str) -> Result<Option<String>> {
     let view = client.view()?;
-    let seed =
-        seed_of(&view.state, view.guest_named(guest)?).map(|it| download(client, &view, &it));
+    let seed = seed_of(view.state.definition(view.guest_named(guest)?))
+        .map(|it| download(client, &view, &it));
     Ok(seed.transpose()?.and_then(cloud::user_of))
 }

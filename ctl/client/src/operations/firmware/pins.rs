@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
+use cluster_proto::state::types::Definition;
 use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 
 use super::download::{fetch, fetch_available};
@@ -45,7 +46,7 @@ pub fn update(client: &mut Client, view: &ClusterView, lock: &mut Lock) -> Resul
     }
     // cloud-init ties an instance's network configuration to its MAC addresses.
     for (id, guest) in pins.keys().filter_map(|it| find_guest(&view.state, it)) {
-        lock.pin(&guest.spec.name, &lock::addresses(&view.state, id));
+        lock.pin(&guest.name, &lock::addresses(&view.state, id));
     }
     lock.machines.extend(pins);
     record_seeds(lock, view);
@@ -60,7 +61,7 @@ pub fn fetch_named(client: &mut Client, view: &ClusterView, text: &str) -> Resul
         .try_for_each(|it| fetch(client, view, &it))
 }
 
-/// Records each guest's seed, and its successor's: asking for either must not look like a further change.
+/// Records each guest's seed, and that of its pending change: asking for either must not look like a further change.
 fn record_seeds(lock: &mut Lock, view: &ClusterView) {
     let state = &*view.state;
     // A guest that is created again needs a new seed. But without a leader, the state may lack guests that exist.
@@ -69,13 +70,13 @@ fn record_seeds(lock: &mut Lock, view: &ClusterView) {
     }
     let mut seeds = BTreeMap::new();
     for (id, _, guest) in state.guests().filter(|it| is_configurable(state, it.0)) {
-        let versions = [id].into_iter().chain(state.successor(id));
+        let versions = state.definitions_of(id);
         let sha256: Vec<_> = versions
-            .filter_map(|it| seed_of(state, it))
+            .filter_map(seed_of)
             .map(|it| Digest(it).to_string())
             .collect();
         if !sha256.is_empty() {
-            seeds.insert(guest.spec.name.to_string(), sha256);
+            seeds.insert(guest.name.to_string(), sha256);
         }
     }
     lock.pin_cloud_seeds(seeds);
@@ -89,11 +90,8 @@ fn is_configurable(state: &FullClusterState, id: GuestId) -> bool {
 /// The stored images that guests need and no board holds.
 pub fn lost_images(client: &Client, state: &FullClusterState) -> Vec<FoundImage> {
     let store = FirmwareStore::beside(&client.config().path);
-    let containers = state
-        .guests()
-        .map(|it| it.0)
-        .filter(|it| state.is_container(*it));
-    let of_containers = BTreeSet::from_iter(containers.flat_map(|it| state.images_of(it)).copied());
+    let containers = state.all_definitions().filter(|it| it.1.is_container());
+    let of_containers = BTreeSet::from_iter(containers.flat_map(|it| it.1.images()).copied());
     let lost = all_digests(state)
         .chain(of_containers.into_iter().map(Digest))
         .filter(|it| !is_held(state, &it.0))
@@ -104,26 +102,27 @@ pub fn lost_images(client: &Client, state: &FullClusterState) -> Vec<FoundImage>
 }
 
 fn all_digests(state: &FullClusterState) -> impl Iterator<Item = Digest> {
-    BTreeSet::from_iter(state.guests().flat_map(|it| digests(state, it.0)))
+    BTreeSet::from_iter(state.all_definitions().flat_map(|it| digests(it.1)))
         .into_iter()
         .map(Digest)
 }
 
 fn pins_of(state: &FullClusterState) -> BTreeMap<String, Pin> {
-    let pin = |id| {
+    let pin = |definition: &Definition| {
         Some(Pin {
-            firmware: Digest(*digests(state, id).first()?).to_string(),
-            uuid: Uuid(state.machine_options(id).uuid),
-            variables: state
-                .volumes_of(id)
-                .find(|it| state.is_variables_volume(it))
+            firmware: Digest(*digests(definition).first()?).to_string(),
+            uuid: Uuid(definition.machine.uuid),
+            variables: definition
+                .volumes
+                .iter()
+                .find(|it| definition.is_variables_volume(it))
                 .map(|it| it.name.to_string()),
         })
     };
     let configurable = state.guests().filter(|it| is_configurable(state, it.0));
-    // The present guest counts before its successor, so that taking a key out again cancels the pending change.
-    let pinned = |id| pin(id).or_else(|| pin(state.successor(id)?));
+    // The present definition counts before the pending one, so that taking a key out again cancels the pending change.
+    let pinned = |id| state.definitions_of(id).find_map(pin);
     configurable
-        .filter_map(|it| Some((it.2.spec.name.to_string(), pinned(it.0)?)))
+        .filter_map(|it| Some((it.2.name.to_string(), pinned(it.0)?)))
         .collect()
 }

@@ -2,11 +2,10 @@
 
 use cluster_proto::ids::GuestSet;
 use cluster_proto::placement::has_disk_volumes;
-use cluster_proto::state::types::{Group, GroupSpec, Operation, Template, VolumeKind};
+use cluster_proto::state::types::{Group, GroupSpec, Operation, VolumeKind};
 use hearth_pack::FullClusterState;
 use storage::VolumeName;
 
-use crate::operations::replicas::is_read_only;
 use crate::operations::volumes::disks::disks;
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::{Client, ClusterView, Result};
@@ -45,15 +44,12 @@ pub(crate) fn scaling_loss(
 /// The [`scaling_loss`] of an operation.
 pub(super) fn scaling_loss_of(now: &FullClusterState, operation: &Operation) -> Option<Loss> {
     let (spec, model) = match operation {
-        Operation::CreateGroup { spec, template }
+        Operation::CreateGroup { spec, original }
         | Operation::UpdateGroup {
             spec,
-            template: Some(template),
+            original: Some(original),
             ..
-        } => {
-            let (Template::Adopt { guest } | Template::Copy { guest }) = template;
-            (spec, *guest)
-        }
+        } => (spec, *original),
         Operation::UpdateGroup { group, spec, .. } => (spec, now.group(*group)?.template),
         _ => return None,
     };
@@ -95,7 +91,7 @@ pub(crate) fn member_losses(
         .flat_map(|it| state.volumes_of(it));
     let losses = volumes
         .filter(|it| it.kind != VolumeKind::Ephemeral)
-        .filter(|it| !(state.is_container(it.guest) && is_read_only(state, it)))
+        .filter(|it| !(state.is_container(it.guest) && it.read_only))
         .filter_map(|volume| {
             let name = VolumeName::new(&volume.name)?;
             let bytes = disks

@@ -1,11 +1,10 @@
 //! Checks changes of groups, and turns them into operations for the cluster's log.
 
-use cluster_proto::guest_from_manifest::default_device_spec;
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::limits::{GROUP_NAME_BYTES, GROUPS};
 use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::state::types::{
-    Backends, Group, GroupSpec, GuestSpec, Manager, Name, NicAddress, Operation, Template, Wanted,
+    Backends, Group, GroupSpec, GuestSettings, Manager, NicAddress, Operation, Wanted,
 };
 use hearth_pack::parse::{self, GroupSize, Ipv4Range};
 use hearth_pack::{AddressMap, Claim, DEFAULT_BUSY_PERCENT, Outline};
@@ -146,19 +145,20 @@ impl Planner<'_> {
         if spec.addresses.is_none() && view.state.nic_address(guest, 0).is_some() {
             summary += "\nthey do not inherit its address: they need --addresses, or your network's DHCP server";
         }
-        let command_line = view.state.guest(guest).map(|it| &it.spec.command_line);
-        if let Some(fixed) = command_line.and_then(|it| kernel_address(it)) {
+        if let Some(fixed) = kernel_address(&view.state.definition(guest).command_line) {
             let address = std::net::Ipv4Addr::from(fixed.address);
             summary += &format!(
                 "\nthey all inherit `ip={address}` from its command line, and so share one address: \
                  copy a guest without it"
             );
         }
-        let template = Template::Copy { guest };
         Batch::checked(
             view,
             summary,
-            vec![Operation::CreateGroup { spec, template }],
+            vec![Operation::CreateGroup {
+                spec,
+                original: guest,
+            }],
         )
     }
 
@@ -190,11 +190,10 @@ impl Planner<'_> {
                 settings(&spec),
                 words::undone_by_apply(spec.manager)
             ));
-            let template = from.map(|guest| Template::Copy { guest });
             let update = Operation::UpdateGroup {
                 group: id,
                 spec,
-                template,
+                original: from,
             };
             rehearse(&mut after, update.clone())?;
             operations.push(update);
@@ -352,43 +351,32 @@ pub fn settings(spec: &GroupSpec) -> String {
 fn are_alike(view: &ClusterView, one: GuestId, other: GuestId) -> bool {
     let state = &view.state;
     let inherited = |id| {
-        let guest = state.guest(id)?;
-        let spec = GuestSpec {
-            name: Name::new(),
-            mac: [0; 6],
+        let (guest, it) = (state.guest(id)?, state.definition(id));
+        let settings = GuestSettings {
             wanted: Wanted::Stopped,
-            ..guest.spec.clone()
+            ..guest.settings
         };
-        let volumes = || {
-            state
-                .volumes
-                .iter()
-                .flatten()
-                .filter(move |it| it.guest == id)
-        };
-        let mut device_spec = state
-            .device_spec(id)
-            .cloned()
-            .unwrap_or_else(|| default_device_spec(volumes()));
-        device_spec.cards.clear();
-        let disks: Vec<_> = volumes()
-            .map(|it| (it.size_mib, it.image, state.volume_options(it)))
-            .collect();
-        let scheduling = (
-            guest.share,
-            state.limits(id),
-            state.is_to_stay(id),
-            state.prefer_apart(id),
+        let boot = (
+            it.memory_mib,
+            it.vcpus,
+            it.kernel,
+            it.initrd,
+            &it.command_line,
         );
-        Some((
-            spec,
-            device_spec,
-            disks,
-            state.member_rules(id),
-            state.nics(id).count(),
-            scheduling,
-            state.protection_state(id).wanted,
-        ))
+        let nics = Vec::from_iter(it.nics.iter().map(|nic| &nic.rules));
+        let disks = Vec::from_iter(it.volumes.iter().map(|it| {
+            (
+                it.size_mib,
+                it.image,
+                it.read_only,
+                it.overlay_mib,
+                &it.serial,
+                &it.options,
+            )
+        }));
+        let devices = (it.virtio_console, it.entropy, nics, disks);
+        let scheduling = (guest.share, guest.limits, guest.protection.wanted);
+        Some((settings, boot, devices, state.member_rules(id), scheduling))
     };
     inherited(one) == inherited(other)
 }

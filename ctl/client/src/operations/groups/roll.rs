@@ -34,7 +34,7 @@ pub(crate) fn why_stuck(
     let awaited = group.active() - group.replacing - view.state.ready_members(id);
     let failing = awaited.iter().find_map(|member| {
         let guest = view.state.guest(member)?;
-        let name = &guest.spec.name;
+        let name = &guest.name;
         if guest.failures >= STUCK_FAILURES {
             Some(format!("{name} has failed {} times", guest.failures))
         } else {

@@ -236,7 +236,7 @@ impl MemberStatus {
     ) -> Option<Self> {
         let view = sources.view;
         let (group, known) = (view.state.group(id)?, view.state.guest(guest)?);
-        let name = known.spec.name.to_string();
+        let name = known.name.to_string();
         let mut backends = services.iter().flat_map(|it| &it.backends);
         let failing =
             backends.find(|it| it.guest == name && it.is_missing() && it.reason.is_some());
@@ -298,7 +298,10 @@ fn busy_percent(sources: &Sources<'_>, id: GroupId) -> Option<f64> {
         let guest = state.guest(member)?;
         let board = sources.loads.iter().find(|it| it.0 == guest.owner)?;
         let load = board.1.guest(member)?;
-        Some(load::percent(load.used.saturating_add(load.waited)) / f64::from(guest.spec.vcpus))
+        Some(
+            load::percent(load.used.saturating_add(load.waited))
+                / f64::from(state.definition(member).vcpus),
+        )
     };
     let each: Vec<_> = state.ready_members(id).iter().filter_map(busy).collect();
     (!each.is_empty()).then(|| each.iter().sum::<f64>() / each.len() as f64)

@@ -1,9 +1,10 @@
 //! Judgements that depend on time or on an earlier state, which the tests against boards cannot arrange.
 
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
+use cluster_proto::manifest::Mac;
 use cluster_proto::state::timestamps::LogTimestamp;
 use cluster_proto::state::types::{
-    Backends, GroupSpec, HealthCheck, Manager, Operation, ServiceSpec, Template, Wanted,
+    Backends, GroupSpec, HealthCheck, Manager, Operation, ServiceSpec, Wanted,
 };
 use hearth_pack::parse;
 
@@ -19,9 +20,11 @@ const MINUTE_MS: u64 = 60_000;
 /// A group whose only member runs, and is a healthy back end.
 fn serving() -> (Scene, GuestId) {
     let mut scene = Scene::new();
-    let state = &mut scene.0.state;
-    state.guests[WEB.at()].guest.as_mut().unwrap().spec.mac = [2; 6];
-    let group = GroupSpec {
+    scene
+        .definition()
+        .nics
+        .extend([Mac::new([2; 6]).unwrap().into()]);
+    let spec = GroupSpec {
         name: "app".try_into().unwrap(),
         min: 1,
         max: 1,
@@ -29,9 +32,11 @@ fn serving() -> (Scene, GuestId) {
         addresses: None,
         manager: Manager::Command,
     };
-    state
-        .create_group(&group, Template::Copy { guest: WEB })
-        .unwrap();
+    scene.submit(Operation::CreateGroup {
+        spec,
+        original: WEB,
+    });
+    let state = &mut scene.0.state;
     let service = ServiceSpec {
         name: "www".try_into().unwrap(),
         address: [10, 7, 0, 50],
@@ -66,11 +71,7 @@ fn a_roll_is_stuck_when_its_new_member_takes_too_long_or_keeps_failing() {
         "app-2 is not ready after 5 minutes"
     );
     let new = scene.0.guest_named("app-2").unwrap();
-    scene.0.state.guests[new.at()]
-        .guest
-        .as_mut()
-        .unwrap()
-        .failures = 3;
+    scene.0.state.guest_mut(new).unwrap().failures = 3;
     assert_eq!(after(&scene, 0).unwrap(), "app-2 has failed 3 times");
 }
 

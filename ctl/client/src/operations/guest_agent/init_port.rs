@@ -148,10 +148,7 @@ impl InitPort {
 
     fn locate(&self, view: &ClusterView) -> Result<Location> {
         let name = self.name.as_str();
-        let guest = view
-            .state
-            .guest(self.guest)
-            .filter(|it| it.spec.name == name);
+        let guest = view.state.guest(self.guest).filter(|it| it.name == name);
         let guest = guest
             .ok_or_else(|| Code::NotFound.error(format!("{name} has been deleted or renamed")))?;
         if !matches!(guest.phase, Phase::Starting | Phase::Running) {

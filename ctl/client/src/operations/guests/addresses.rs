@@ -108,9 +108,9 @@ impl LearnedAddressTable {
 
     /// A guest's configured addresses, followed by the other ones that it uses.
     pub(crate) fn addresses(&self, view: &ClusterView, guest: GuestId) -> Vec<GuestAddress> {
-        let configured = view.state.nic_addresses(guest).iter().enumerate();
+        let configured = view.state.definition(guest).nics.iter().enumerate();
         let configured = configured.filter_map(|(nic, it)| {
-            it.as_ref().map(|it| GuestAddress {
+            it.address.as_ref().map(|it| GuestAddress {
                 nic,
                 address: it.address.into(),
                 prefix: Some(it.prefix),

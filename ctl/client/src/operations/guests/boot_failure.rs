@@ -44,7 +44,7 @@ pub(crate) fn notes(client: &mut Client, view: &ClusterView, id: GuestId) -> Res
         format!(
             "a system from another hypervisor may have its boot loader elsewhere. Open `hearth guest console {}`: \
              {by_hand}. Then `grub-install --removable` in the guest makes that permanent",
-            guest.spec.name
+            guest.name
         ),
     ])
 }

@@ -39,7 +39,7 @@ fn restart_loop(view: &ClusterView, id: GuestId) -> Option<String> {
     Some(format!(
         "its container has had {} recently{caveat}. `hearth why {}` shows how it ended",
         counted(guest.failures, "restart"),
-        guest.spec.name
+        guest.name
     ))
 }
 
@@ -90,9 +90,8 @@ pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
 fn reboot_note(view: &ClusterView, id: GuestId) -> Option<String> {
     let guest = view.state.guest(id)?;
     let events = view.state.events.iter();
-    let ends = events.filter(|it| {
-        (it.what, it.guest) == (EventKind::Left, Some(id)) && it.name == guest.spec.name
-    });
+    let ends = events
+        .filter(|it| (it.what, it.guest) == (EventKind::Left, Some(id)) && it.name == guest.name);
     let causes = Vec::from_iter(ends.map(|it| it.cause()));
     let before_crashes = causes.iter().rev().skip_while(|it| **it == Reason::Crashed);
     let reboots = before_crashes
@@ -102,7 +101,7 @@ fn reboot_note(view: &ClusterView, id: GuestId) -> Option<String> {
         Reason::Reset => Some("it last started because it rebooted itself".into()),
         Reason::Crashed if guest.failures > 0 && reboots >= QUICK_REBOOTS.into() => Some(format!(
             "it seems to be in a reset loop: `hearth guest console {}` shows how far it gets",
-            guest.spec.name
+            guest.name
         )),
         _ => None,
     }

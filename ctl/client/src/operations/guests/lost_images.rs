@@ -37,12 +37,14 @@ fn keepers(view: &ClusterView, digest: &Digest) -> BoardSet {
     let record = state.images.iter().find(|it| it.digest == *digest);
     let holders = record.map_or(BoardSet(0), |it| it.holders());
     let mut keepers = BoardSet(0);
-    for (id, ..) in state.guests() {
-        let replicas = state.replicas(id).map_or(0, |it| it.boards.0);
-        if state.archived_images(id).any(|it| it == digest) {
+    for (id, definition) in state.all_definitions() {
+        let replicas = state
+            .replica_plan(id, definition)
+            .map_or(0, |it| it.boards.0);
+        if state.archived_images(definition).any(|it| it == digest) {
             keepers.0 |= (holders.0 | replicas) & pools.0;
         }
-        if !holders.is_empty() && state.images_of(id).any(|it| it == digest) {
+        if !holders.is_empty() && definition.images().any(|it| it == digest) {
             // If no holder has a pool, the boards that have one fetch it.
             keepers.0 |= match (holders & pools).is_empty() {
                 true => answering.0,

@@ -5,7 +5,7 @@ use cluster_proto::state::types::{Manager, VolumeKind};
 use storage::VolumeName;
 
 use crate::cluster::words::listed;
-use crate::operations::volumes::disks::{attachments, disk_of, disks, expected_boards};
+use crate::operations::volumes::disks::{claims, disk_of, disks, expected_boards};
 use crate::operations::volumes::task::{removal, run_when_released};
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Loss, Result};
@@ -44,8 +44,7 @@ impl OwnVolumes {
                 continue;
             };
             for board in state.boards_of(volume).iter() {
-                let mut users =
-                    attachments(view, &label).filter(|it| state.boards_of(it).has(board));
+                let mut users = claims(view, &label).filter(|it| state.boards_of(it).has(board));
                 let holder = view.board_name(board);
                 if let Some(other) = users.find(|it| it.guest != guest) {
                     let other = view.guest_name(other.guest);

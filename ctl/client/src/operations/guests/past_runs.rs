@@ -10,7 +10,7 @@ pub(crate) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
 
 /// Whether the cluster state records a run of the guest.
 pub(crate) fn has_run(state: &FullClusterState, guest: GuestId) -> bool {
-    state.has_run(guest) == Some(true)
+    state.guest(guest).is_some_and(|it| it.has_run)
 }
 
 #[cfg(test)]

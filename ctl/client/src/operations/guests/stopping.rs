@@ -124,7 +124,7 @@ fn configured_timeout_s(client: &mut Client, view: &ClusterView, guest: GuestId)
 }
 
 /// A container's init keeps its `stop_timeout` itself, so the cluster only has to allow enough time for that.
-fn allowance_s(stop_timeout_ms: Option<u64>) -> u16 {
+pub(crate) fn allowance_s(stop_timeout_ms: Option<u64>) -> u16 {
     u16::try_from(stop_timeout_ms.unwrap_or(0).div_ceil(1000) + UNMOUNT_ALLOWANCE_S)
         .unwrap_or(u16::MAX)
         .clamp(SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S)
@@ -151,7 +151,7 @@ pub fn record_timeouts(client: &mut Client, guests: GuestSet) {
     }
 }
 
-/// The guests that can have a timeout of their own, including groups' templates and pending changes.
+/// The guests that can have a timeout of their own, including groups' templates.
 pub(crate) fn containers(state: &FullClusterState) -> GuestSet {
     let guests = state.guests().map(|it| it.0);
     guests.filter(|it| state.is_container(*it)).collect()
@@ -238,7 +238,7 @@ pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
 
 /// The command to advise for stopping a guest.
 pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> String {
-    let name = state.guest(guest).map_or("", |it| &it.spec.name);
+    let name = state.guest(guest).map_or("", |it| &it.name);
     format!("hearth guest stop {name} --wait")
 }
 

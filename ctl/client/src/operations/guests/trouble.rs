@@ -120,7 +120,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
                 Choice::Nowhere => TroubleId::Unplaceable.with(format!(
                     "no board can run it: {} (`hearth why {}` lists each board's reason)",
                     nearest_fit(view, id),
-                    guest.spec.name
+                    guest.name
                 )),
             }
         }

@@ -186,7 +186,7 @@ pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied
     let Some(guest) = view.state.guest(id) else {
         return words::denied(why).into();
     };
-    let name = &guest.spec.name;
+    let name = &guest.name;
     let on = view.board_name(guest.owner);
     match why {
         Denied::NotRunning => not_running(name, &on, guest),
@@ -238,7 +238,7 @@ fn not_running(name: &str, on: &str, guest: &Guest) -> String {
 
 /// Says what keeps a running guest from `to`, or from every other board, and what to do.
 fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>) -> String {
-    let name = &guest.spec.name;
+    let name = &guest.name;
     let others = view.state.boards().map(|(board, _)| board);
     let others = others.filter(|board| *board != guest.owner);
     let asked: Vec<_> = match to {
@@ -293,7 +293,7 @@ fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>)
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::{BoardSet, Tenure};
-    use cluster_proto::state::types::{Operation, Volume, VolumeKind};
+    use cluster_proto::state::types::{Operation, VolumeKind};
 
     use super::*;
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
@@ -358,15 +358,8 @@ mod tests {
     fn a_local_volume_is_named_with_its_board() {
         let mut scene = Scene::new();
         scene.fence(ALPHA);
-        let volume = Volume {
-            name: "data".try_into().expect("short"),
-            guest: WEB,
-            kind: VolumeKind::Local,
-            board: ALPHA,
-            size_mib: 1,
-            image: [0; 32],
-        };
-        scene.0.state.create_volume(&volume).expect("room");
+        let volume = test_kit::volume("data", VolumeKind::Local, ALPHA.0);
+        scene.definition().volumes.extend([volume]);
         scene.board(ALPHA).tenure = Tenure(99);
         scene.place(WEB, ALPHA);
         let text = refused(&mut scene, None);
@@ -417,8 +410,8 @@ mod tests {
         // It may not start there either.
         let place = &mut scene.0.state.guests[WEB.at()];
         let guest = place.guest.as_mut().expect("web");
-        guest.spec.allowed = BoardSet(0);
-        guest.spec.allowed.set(ALPHA, true);
+        guest.settings.allowed = BoardSet(0);
+        guest.settings.allowed.set(ALPHA, true);
         let text = refused(&mut scene, Some(BETA));
         assert_eq!(
             text,

@@ -41,7 +41,7 @@ pub(crate) fn start_order(state: &FullClusterState) -> Vec<GuestId> {
 /// The guests' names in alphabetical order, such as "cache and db".
 pub(crate) fn names(state: &FullClusterState, guests: GuestSet) -> String {
     let known = guests.iter().filter_map(|it| state.guest(it));
-    let mut names: Vec<_> = known.map(|it| it.spec.name.to_string()).collect();
+    let mut names: Vec<_> = known.map(|it| it.name.to_string()).collect();
     names.sort();
     words::listed(&names, "and")
 }

@@ -8,7 +8,6 @@ use hearth_pack::FullClusterState;
 
 use super::{ClusterShutdownRequest, UncleanGuest, plan_shutdown};
 use crate::cluster::wait::wait_for;
-use crate::operations::replicas::is_read_only;
 use crate::{Client, Code, Plan as _, Result, Wait, Waited};
 
 /// How long a cluster without a leader gets to elect one.
@@ -79,5 +78,5 @@ fn shut_down_if_needed(client: &mut Client) -> Result<Readiness> {
 /// True if a guest can write to a disk that outlasts it.
 fn keeps_writes(state: &FullClusterState, guest: GuestId) -> bool {
     let mut volumes = state.volumes_of(guest);
-    volumes.any(|it| it.kind != VolumeKind::Ephemeral && !is_read_only(state, it))
+    volumes.any(|it| it.kind != VolumeKind::Ephemeral && !it.read_only)
 }

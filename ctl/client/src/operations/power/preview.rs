@@ -76,8 +76,7 @@ fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
     let guests = state.guests().map(|it| it.0);
     let lacking: GuestSet = guests
         .filter(|id| {
-            state
-                .images_of(*id)
+            (state.definitions_of(*id).flat_map(|it| it.images()))
                 .any(|it| !is_durable_without(view, it, full))
         })
         .collect();

@@ -92,11 +92,11 @@ impl Request for ProtectRequest {
         };
         let (view, name) = (client.view()?, &self.guest);
         let guest = view.guest_named(name)?;
-        if let Some((why, help)) = volume_conflict(&view.state, guest, wanted) {
+        if let Some((why, help)) = volume_conflict(view.state.definition(guest), wanted) {
             return Err(Code::Conflict.error(format!("{name} cannot be protected: {why}; {help}")));
         }
-        let next = view.state.successor(guest);
-        if let Some((why, help)) = next.and_then(|it| volume_conflict(&view.state, it, wanted)) {
+        let next = view.state.pending(guest);
+        if let Some((why, help)) = next.and_then(|it| volume_conflict(it, wanted)) {
             return Err(Code::Conflict.error(format!(
                 "{name} cannot be protected as it is configured for its next start: {why}; {help}"
             )));

@@ -2,11 +2,9 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::BOARD_STANDBYS;
-use cluster_proto::placement::{
-    Choice, Verdict, choose, choose_standby, pinned_by_volume, verdict_live,
-};
-use cluster_proto::state::types::{Phase, Protection, Reason};
-use hearth_pack::{FullClusterState, protect};
+use cluster_proto::placement::{Choice, Verdict, choose, choose_standby, verdict_live};
+use cluster_proto::state::types::{Definition, Phase, Protection, Reason};
+use hearth_pack::protect;
 
 use crate::ClusterView;
 use crate::base::ids::identifiers;
@@ -54,7 +52,7 @@ fn find_obstacle(view: &ClusterView, id: GuestId) -> Option<Obstacle> {
         _ if protection.wanted == Protection::None => return None,
         Some(standby) if standby.ready => return None,
         Some(standby) => Obstacle::FirstCopy(standby.board),
-        None if let Some(why) = volume_conflict(state, id, protection.wanted) => {
+        None if let Some(why) = volume_conflict(state.definition(id), protection.wanted) => {
             Obstacle::Volumes(why)
         }
         None if guest.phase != Phase::Running => Obstacle::NotRunning(guest.phase),
@@ -98,7 +96,7 @@ pub(crate) fn troubles(view: &ClusterView, permanent: bool) -> impl Iterator<Ite
         .state
         .guests()
         .filter(move |it| is_permanent(view, it.0) == permanent);
-    guests.filter_map(|(id, _, it)| Some(format!("guest {}: {}", it.spec.name, trouble(view, id)?)))
+    guests.filter_map(|(id, _, it)| Some(format!("guest {}: {}", it.name, trouble(view, id)?)))
 }
 
 /// Lists the standbys that must still be set up elsewhere once the guests have left a drained board.
@@ -121,7 +119,7 @@ pub(crate) fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<I
         );
         is_coming && !is_permanent(view, it.0)
     });
-    here.chain(copied.map(|it| format!("the next standby of {}", it.2.spec.name)))
+    here.chain(copied.map(|it| format!("the next standby of {}", it.2.name)))
 }
 
 /// Whether the guest will get no standby unless something else changes.
@@ -196,15 +194,13 @@ fn board_obstacle(view: &ClusterView, id: GuestId, board: BoardId) -> String {
             format!("{name} is the standby of {BOARD_STANDBYS} guests, as many as a board can be")
         }
         Verdict::Fits { .. } => {
-            let kept = view
-                .state
-                .standbys_on(board)
-                .filter_map(|id| view.state.guest(id));
+            let kept = view.state.standbys_on(board);
             let kept: String = kept
                 .map(|it| {
                     format!(
                         ", and the copy of {} ({} MiB)",
-                        it.spec.name, it.spec.memory_mib
+                        view.guest_name(it),
+                        view.state.definition(it).memory_mib
                     )
                 })
                 .collect();
@@ -221,12 +217,11 @@ pub(super) fn why_id(view: &ClusterView, id: GuestId) -> Option<ObstacleId> {
 
 /// Why a guest's volumes do not allow that protection, and what to do.
 pub(crate) fn volume_conflict(
-    state: &FullClusterState,
-    guest: GuestId,
+    definition: &Definition,
     wanted: Protection,
 ) -> Option<(&'static str, &'static str)> {
-    let has_local = pinned_by_volume(state, guest).is_some();
-    protect::against(wanted, has_local, state.replicas(guest).is_some())
+    let has_local = definition.local_board().is_some();
+    protect::against(wanted, has_local, definition.replicated().next().is_some())
 }
 
 #[cfg(test)]
@@ -239,7 +234,7 @@ mod tests {
 
     fn protected() -> Scene {
         let mut scene = Scene::new();
-        scene.0.state.extensions[WEB.at()].protection.wanted = Protection::Memory;
+        scene.0.state.guest_mut(WEB).unwrap().protection.wanted = Protection::Memory;
         scene
     }
 
@@ -293,7 +288,7 @@ mod tests {
         for at in 0..BOARD_STANDBYS {
             let guest = scene.create(&format!("small{at}"), 16);
             scene.place(guest, ALPHA);
-            scene.0.state.extensions[guest.at()].protection.wanted = Protection::Memory;
+            scene.0.state.guest_mut(guest).unwrap().protection.wanted = Protection::Memory;
             let (epoch, tenure) = (scene.0.state.epoch(guest), scene.0.state.tenure(BETA));
             scene.apply(Command::Back {
                 guest,

@@ -111,7 +111,8 @@ impl ProtectionStatus {
                  --cpu-cap PERCENT`)"
             ));
             let allows =
-                obstacles::volume_conflict(&view.state, id, Protection::Snapshot).is_none();
+                obstacles::volume_conflict(view.state.definition(id), Protection::Snapshot)
+                    .is_none();
             if self.kind == ProtectionKind::Memory && allows {
                 notes.push(format!(
                     "if it may lose a few seconds, `hearth protect {name} --snapshot` sends less and does not delay \

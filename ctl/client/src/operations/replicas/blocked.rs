@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{Phase, Reason, VolumeKind, Wanted};
+use cluster_proto::state::types::{Phase, Reason, Wanted};
 
 use super::fallback::{self, choose_yourself, forceable_boards};
 use super::{before_placement, is_member, names};
@@ -25,8 +25,8 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
     let lacks_volume = |board| view.volume_report(board).of(id) == Readiness::Missing;
     let is_nowhere = (view.state.replicas(id)).is_some_and(|it| it.boards.iter().all(lacks_volume));
     if guest.reason == Reason::NoVolume && (is_new || is_nowhere) {
-        let volumes = view.state.volumes.iter().flatten();
-        let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
+        let volumes = view.state.volumes_of(id);
+        let kept = volumes.filter(|it| it.is_stored());
         let names: Vec<_> = kept.map(|it| it.name.to_string()).collect();
         let board = view.board_name(guest.owner);
         if let Some(advice) = restore_advice(view, id) {

@@ -1,7 +1,7 @@
 //! Looks a guest's volumes up in the cluster state.
 
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::state::types::{Volume, VolumeKind};
+use cluster_proto::state::types::{Definition, Volume};
 use hearth_pack::FullClusterState;
 use hearth_pack::container::is_image_volume;
 use storage::VolumeName;
@@ -11,16 +11,27 @@ use crate::cluster::words::listed;
 
 /// A guest's volumes on boards' disks, in the order of its disks.
 pub(crate) fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<VolumeName> {
-    let volumes = state.volumes.iter().flatten();
-    let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
-    its.filter_map(|it| VolumeName::new(&it.name)).collect()
+    names_in(state.definition(guest))
+}
+
+/// The same for a present or pending definition. A volume that two disks read is named once.
+pub(crate) fn names_in(definition: &Definition) -> Vec<VolumeName> {
+    let mut names = Vec::new();
+    for name in definition
+        .stored()
+        .filter_map(|it| VolumeName::new(&it.name))
+    {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// The boards that are assigned a guest's volumes.
 pub fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
-    let volumes = state.volumes.iter().flatten();
-    let its = volumes.filter(|it| it.guest == guest);
-    its.flat_map(|it| state.boards_of(it).iter()).collect()
+    let volumes = state.volumes_of(guest);
+    volumes.flat_map(|it| state.boards_of(it).iter()).collect()
 }
 
 /// The names of these boards, as "alpha and beta".
@@ -31,15 +42,6 @@ pub(crate) fn board_names(view: &ClusterView, boards: BoardSet) -> String {
 
 /// Whether a volume holds a container's image, and so no data. Any other guest's volume may have such a name too.
 pub(crate) fn holds_image(state: &FullClusterState, volume: &Volume) -> bool {
-    state.is_container(volume.guest) && is_image_volume(&volume.name)
-}
-
-/// Whether a guest only reads a volume. Its disks are in the order of its volumes.
-pub fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
-    let volumes = state.volumes.iter().flatten();
-    let mut matching = volumes.filter(|it| it.guest == volume.guest);
-    let disk = matching.position(|it| it == volume);
-    let device_spec = state.device_spec(volume.guest).zip(disk);
-    device_spec
-        .is_some_and(|(device_spec, at)| device_spec.disks.get(at).is_some_and(|it| it.read_only))
+    let mut definitions = state.definitions_of(volume.guest);
+    definitions.any(Definition::is_container) && is_image_volume(&volume.name)
 }

@@ -27,8 +27,7 @@ use crate::{Client, ClusterView, Code, Result, Waited};
 
 pub(crate) use blocked::{restore_advice, why_waiting};
 pub use lookup::boards_of;
-pub use lookup::is_read_only;
-pub(crate) use lookup::{board_names, holds_image, names_of};
+pub(crate) use lookup::{board_names, holds_image, names_in, names_of};
 pub(crate) use stopped::{
     awaits_keeper, degraded_while_stopped, lacking_pending_volumes, undecided, view_when_verified,
 };
@@ -228,7 +227,7 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
     if guest.phase != Phase::Running || !known.in_sync.is_empty() || away.is_empty() {
         return None;
     }
-    let (name, here) = (&guest.spec.name, view.board_name(guest.owner));
+    let (name, here) = (&guest.name, view.board_name(guest.owner));
     let away = listed(&away, "and");
     Some(format!(
         "it waits for its disk: it is unknown whether {here} or {away} has the newest copy. If {away} is gone for \

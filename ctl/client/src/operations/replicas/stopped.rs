@@ -35,7 +35,7 @@ pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<Clu
 /// Describes the copies of a stopped guest that lack its data, or are not known to have it.
 pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<String> {
     let state = &view.state;
-    if !state.has_own_volumes(id) {
+    if state.is_template(id) {
         return None;
     }
     let Some(set) = state.replicas(id) else {
@@ -55,10 +55,10 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
 }
 
 /// Names the boards that have a copy of a running guest, but lack a volume of its pending changes. The boards rebuild
-/// only the volumes that it has now, and a failover would apply the changes.
+/// only the volumes that it has now.
 pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
     let state = &view.state;
-    let lacking = boards_with(view, state.successor(id)?, Readiness::Missing) & state.in_sync(id);
+    let lacking = state.in_sync(id) - state.provided_on(id)?;
     if lacking.is_empty() {
         return None;
     }
@@ -68,7 +68,7 @@ pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option
         _ => format!("Drop the changes with `hearth guest revert {name}`, and make them again"),
     };
     Some(format!(
-        "a volume of its pending changes is missing on {}, so it could not start there. {remedy}",
+        "a volume of its pending changes is missing on {}, so it would start there without them. {remedy}",
         board_names(view, lacking)
     ))
 }
@@ -189,11 +189,8 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::state::readiness::VolumeReport;
-    use cluster_proto::state::types::{Volume, VolumeKind};
-    use cluster_proto::wire::note::Note;
+    use cluster_proto::state::types::{Draft, Operation, VolumeKind};
 
-    use super::*;
     use crate::operations::guests::trouble::guest_trouble;
     use crate::testing::{ALPHA, BETA, Scene, WEB};
 
@@ -203,26 +200,19 @@ mod tests {
         scene.replicate();
         scene.in_sync(&[ALPHA, BETA]);
         scene.pack([1; 3]);
-        let next = scene.create("web.next", 16);
-        let volume = Volume {
-            name: "more".try_into().unwrap(),
-            guest: next,
-            kind: VolumeKind::Replicated,
-            board: ALPHA,
-            size_mib: 1,
-            image: [0; 32],
-        };
-        scene.0.state.create_volume(&volume).unwrap();
-        scene.0.state.extensions[WEB.at()].successor = Some(next);
+        let more = test_kit::volume("more", VolumeKind::Replicated, ALPHA.0);
+        let mut change = test_kit::change_of(&scene.0.state, WEB, |it| it.volumes.extend([more]));
+        change.provided_on = Some([ALPHA, BETA].into_iter().collect());
+        scene.submit(test_kit::commit(&Draft::Change { change }));
         assert_eq!(guest_trouble(&scene.0, WEB, scene.web()), None);
 
-        let mut report = VolumeReport::READY;
-        report.add(next, Readiness::Missing);
-        let notes = &mut scene.0.reports[BETA.at()].as_mut().unwrap().notes;
-        notes.extend(report.parts().map(|part| Note::Volumes { part }));
+        scene.submit(Operation::LackVolumes {
+            guest: WEB,
+            board: BETA,
+        });
         assert_eq!(
             guest_trouble(&scene.0, WEB, scene.web()).unwrap(),
-            "a volume of its pending changes is missing on beta, so it could not start there. `hearth apply` creates it"
+            "a volume of its pending changes is missing on beta, so it would start there without them. `hearth apply` creates it"
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
-use cluster_proto::state::types::{Manager, VolumeKind};
+use cluster_proto::state::types::Manager;
 
 use super::fallback::incomplete_boards;
 use super::{is_member, undecided};
@@ -84,7 +84,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         let templates = view
             .state
             .volumes_of(id)
-            .filter_map(|it| view.state.volume_template(it));
+            .filter_map(|it| it.options.template.as_ref());
         return format!(
             "it waits for {} to clone {}. That needs a pool with free space and the template (`hearth image list`, \
              `hearth image add`)",
@@ -101,12 +101,12 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
             names(view, lacking)
         );
     }
-    let volumes = view.state.volumes.iter().flatten();
-    let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
+    let volumes = view.state.volumes_of(id);
+    let kept = volumes.filter(|it| it.is_stored());
     if let Some(template) = view
         .state
         .volumes_of(id)
-        .find_map(|it| view.state.volume_template(it))
+        .find_map(|it| it.options.template.as_ref())
     {
         let then = if view.state.group_of(id).is_some() {
             ""
@@ -150,7 +150,7 @@ mod tests {
     fn scene(readiness: [Readiness; 2]) -> Scene {
         let mut scene = Scene::new();
         scene.replicate();
-        let guest = scene.0.state.guests[WEB.at()].guest.as_mut().unwrap();
+        let guest = scene.0.state.guest_mut(WEB).unwrap();
         guest.phase = cluster_proto::state::types::Phase::Unowned;
         scene.pack([1; 3]);
         scene.0.leader = Some(ALPHA);

@@ -198,7 +198,7 @@ pub(crate) fn why_capped(
             Some(limits) => limits.least,
             None => guest.share.cap,
         };
-        (used.max(promised), promised > used, &guest.spec.name)
+        (used.max(promised), promised > used, &guest.name)
     });
     let mut others: Vec<_> = others.filter(|it| it.0 > 0).collect();
     others.sort_unstable_by_key(|it| (Reverse(it.0), it.2));
@@ -244,8 +244,8 @@ pub(crate) fn strain_text(view: &ClusterView, id: GuestId, strain: &Overload) ->
     Some(words::strain(
         strain,
         &view.board_name(strain.board),
-        &guest.spec.name,
-        guest.spec.vcpus,
+        &guest.name,
+        view.state.definition(id).vcpus,
     ))
 }
 
@@ -304,7 +304,7 @@ mod tests {
             why(&scene),
             "if that lasts for a minute, job migrates to beta"
         );
-        scene.0.state.extensions[JOB.at()].stay = true;
+        scene.0.state.guest_mut(JOB).unwrap().settings.stay = true;
         assert_eq!(
             why(&scene),
             "if that lasts for a minute, web migrates to beta"

@@ -126,8 +126,8 @@ impl Request for ScaleRequest {
             Some(AutoCap::Between { most, .. }) => Some(most),
             _ => cpu_cap,
         };
-        if let Some((state, percent)) = view.state.guest(guest).zip(highest) {
-            check_use(state, percent).code(Code::InvalidRequest)?;
+        if let Some(percent) = highest {
+            check_use(&view, guest, percent).code(Code::InvalidRequest)?;
         }
         let placement = match self.sets_share() {
             true => place(&view, guest, cpu_cap, weight).code(Code::NoSpace)?,

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict_live};
-use cluster_proto::shares::Claim;
-use cluster_proto::state::types::{Guest, Phase, Share};
+use cluster_proto::shares::{Claim, claim_of};
+use cluster_proto::state::types::{Phase, Share};
 
 use crate::{ClusterView, Result};
 
@@ -29,7 +29,7 @@ pub(crate) fn shortfall(
     let cores = view.state.board(board)?.capacity.cores;
     let there = view.state.bound_to(board);
     let there: Vec<_> = there
-        .map(|(id, _, guest)| (id, Claim::from(guest)))
+        .filter_map(|(id, ..)| Some((id, claim_of(&view.state, id)?)))
         .collect();
     let now: Vec<_> = there.iter().map(|it| it.1).collect();
     let others = there.iter().copied().filter(|it| it.0 != id);
@@ -51,8 +51,11 @@ pub(crate) fn shortfall(
 }
 
 /// Checks that a guest has enough vCPUs to use `percent` of a core.
-pub fn check_use(guest: &Guest, percent: u16) -> Result<(), String> {
-    let (name, most) = (&guest.spec.name, u32::from(guest.spec.vcpus) * 100);
+pub fn check_use(view: &ClusterView, id: GuestId, percent: u16) -> Result<(), String> {
+    let (name, most) = (
+        view.guest_name(id),
+        u32::from(view.state.definition(id).vcpus) * 100,
+    );
     if u32::from(percent) <= most {
         return Ok(());
     }
@@ -74,12 +77,12 @@ pub(crate) fn place(
     let Some(guest) = view.state.guest(id) else {
         return Ok(Placement::Here);
     };
-    let (name, vcpus) = (&guest.spec.name, guest.spec.vcpus);
+    let (name, vcpus) = (&guest.name, view.state.definition(id).vcpus);
     let share = Share {
         weight: weight.unwrap_or(guest.share.weight),
         cap: cap.unwrap_or(guest.share.cap),
     };
-    check_use(guest, share.cap)?;
+    check_use(view, id, share.cap)?;
     let claim = Claim { vcpus, share };
     if guest.phase == Phase::Unowned {
         return Ok(Placement::Here);

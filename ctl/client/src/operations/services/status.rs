@@ -302,7 +302,7 @@ impl BackendStatus {
         };
         let (failure, reason) = failure.unzip();
         Some(Self {
-            guest: known.spec.name.to_string(),
+            guest: known.name.to_string(),
             board: view.owner(guest).map(|board| view.board_name(board)),
             address: nic.and_then(|nic| reports.learned.ipv4(view, guest, nic.index)),
             state,

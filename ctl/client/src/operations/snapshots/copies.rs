@@ -1,5 +1,7 @@
 //! A guest's volumes on the boards' disks, and which of their copies are current.
 
+use std::collections::BTreeSet;
+
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 pub use cluster_proto::replication::pool::BACKUP_PREFIX;
 
@@ -16,7 +18,7 @@ use crate::cluster::words::listed;
 use crate::operations::guests::stopping::stop_command;
 use crate::operations::replicas::fallback::incomplete_boards;
 use crate::operations::replicas::{
-    awaits_keeper, board_names, boards_of, is_read_only, undecided, view_when_verified,
+    awaits_keeper, board_names, boards_of, undecided, view_when_verified,
 };
 use crate::operations::volumes::disks::{disk_of, disks, is_to_run, no_disk};
 use crate::operations::volumes::task::wire_name;
@@ -54,22 +56,21 @@ pub struct CurrentCopies {
 
 /// The volumes that a guest's snapshots cover: all that persist, except read-only ones that another guest has too.
 pub fn own_volumes(view: &ClusterView, guest: GuestId) -> Vec<VolumeName> {
-    let all = view.state.volumes.iter().flatten();
+    let all = view.state.volumes();
     let is_shared = |volume: &Volume| {
-        let is_others =
-            |it: &&Volume| it.guest != guest && Some(it.guest) != view.state.successor(guest);
-        let mut others = view.state.volumes.iter().flatten().filter(is_others);
+        let is_others = |it: &&Volume| it.guest != guest;
+        let mut others = view.state.all_volumes().filter(is_others);
         others.any(|it| {
             it.kind == VolumeKind::Local && it.name == volume.name && it.board == volume.board
         })
     };
-    all.filter(|it| {
-        it.guest == guest
-            && it.kind != VolumeKind::Ephemeral
-            && !(is_read_only(&view.state, it) && is_shared(it))
-    })
-    .filter_map(|it| VolumeName::new(&it.name))
-    .collect()
+    let own =
+        all.filter(|it| it.guest == guest && it.is_stored() && !(it.read_only && is_shared(it)));
+    let mut names: Vec<_> = own.filter_map(|it| VolumeName::new(&it.name)).collect();
+    // Two disks may read one volume.
+    let mut seen = BTreeSet::new();
+    names.retain(|it| seen.insert(it.as_str().to_owned()));
+    names
 }
 
 impl GuestVolumes {

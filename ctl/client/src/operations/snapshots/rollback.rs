@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::replication::pool::UNPROVEN_PREFIX;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot, ReplicaRank};
-use cluster_proto::state::types::{Operation, PowerOffAction, Wanted};
+use cluster_proto::state::types::{Definition, Operation, PowerOffAction, Wanted};
 use hearth_pack::Size;
 use hearth_pack::container::is_image_volume;
 use schemars::JsonSchema;
@@ -238,18 +238,10 @@ impl Rollback {
         let guest = GuestVolumes::query(client, &request.guest)?;
         client.permit(&guest.view, guest.guest, Use::Stop)?;
         let state = &guest.view.state;
-        let volumes_of = |id| {
-            state
-                .volumes
-                .iter()
-                .flatten()
-                .filter(move |it| it.guest == id)
-                .map(|it| (&it.name, it.kind))
+        let volumes = |it: &Definition| {
+            Vec::from_iter(it.volumes.iter().map(|it| (it.name.clone(), it.kind)))
         };
-        if state
-            .successor(guest.guest)
-            .is_some_and(|next| !volumes_of(next).eq(volumes_of(guest.guest)))
-        {
+        if volumes(state.newest_definition(guest.guest)) != volumes(state.definition(guest.guest)) {
             let why = format!(
                 "{0} gets other volumes when it stops: run `hearth guest reboot {0}` or \
                  `hearth guest revert {0}` first",

@@ -214,8 +214,7 @@ struct Comparer {
 impl Comparer {
     fn new(client: &mut Client, view: &ClusterView, request: &CheckRequest) -> Result<Self> {
         let (name, state) = (&request.name, &view.state);
-        let has_volume =
-            |id| !state.is_successor(id) && state.replicated(id).any(|it| it.name == name.as_str());
+        let has_volume = |id| state.replicated(id).any(|it| it.name == name.as_str());
         let Some((guest, _, entry)) = state.guests().find(|it| has_volume(it.0)) else {
             return Err(Code::NotFound.error(format!(
                 "no guest has a volume {name} on several boards: there is \

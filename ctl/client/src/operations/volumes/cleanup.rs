@@ -61,8 +61,7 @@ pub fn remove_dropped(client: &mut Client, guest: GuestId, boards: BoardSet) -> 
     let whole = disks.filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
     let there: BoardSet = whole.map(|it| it.0).collect();
     let is_safe = !(there & with_all_data(&client.view()?, guest)).is_empty();
-    let volumes = view.state.volumes.iter().flatten();
-    let stay = volumes.filter(|it| it.guest == guest);
+    let stay = view.state.volumes_of(guest);
     let dropped = stay.fold(boards, |left, it| left - view.state.boards_of(it));
     for board in dropped.iter() {
         match is_safe {

@@ -204,7 +204,7 @@ fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Re
 /// The board whose copy stays when a guest's volumes become local, or is copied when they become replicated.
 fn main_board(view: &ClusterView, id: GuestId) -> Result<BoardId> {
     let name = view.guest_name(id);
-    if view.state.successor(id).is_some() {
+    if view.state.pending(id).is_some() {
         return Err(Code::Conflict.error(format!(
             "a change of {name} waits for its next start, and counts on its volumes as \
              they are: run `hearth guest reboot {name}` or `hearth guest revert {name}` first"
@@ -274,8 +274,8 @@ impl SecondCopy {
     ) -> Result<Self> {
         // Judge the boards as if the guest had no volumes that pin it.
         let mut unpinned = view.state.clone();
-        for volume in &mut unpinned.volumes {
-            volume.take_if(|it| it.guest == guest);
+        if let Some(definition) = unpinned.definition_mut(guest) {
+            definition.volumes.clear();
         }
         Self::check(client, view, guest, to, |board| {
             match verdict_live(&unpinned, guest, board) {

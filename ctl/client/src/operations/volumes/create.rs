@@ -13,8 +13,8 @@ use storage::VolumeName;
 
 use super::board_choice::{Candidate, rank};
 use super::disks::{
-    Disk, VolumeCopy, attachments, board_ids, disk, disk_of, disks, expected_boards, marked_disks,
-    mib, name_list, no_disk, volume_name,
+    Disk, VolumeCopy, board_ids, claims, disk, disk_of, disks, expected_boards, marked_disks, mib,
+    name_list, no_disk, volume_name,
 };
 use super::import::{Import, thin_bytes};
 use super::inventory::VolumeInfo;
@@ -335,7 +335,7 @@ impl Creation {
                 view.board_name(other)
             )));
         }
-        spec.is_thin |= attachments(&view, name).any(|it| view.state.is_thin(it));
+        spec.is_thin |= claims(&view, name).any(|it| it.options.is_thin);
         for &board in &boards {
             spec.check_on(disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?)?;
         }
@@ -456,12 +456,17 @@ fn has_copy(
 
 /// True if the cluster knows which copy of a volume counts, which it does once a guest has used it.
 fn is_settled(view: &ClusterView, name: &VolumeName) -> bool {
-    let volumes = view.state.volumes.iter().flatten();
+    let volumes = view.state.all_volumes();
     let mut matching = volumes.filter(|it| it.name == name.as_str());
     matching.any(|it| match it.kind {
         VolumeKind::Local => true,
         VolumeKind::Replicated => {
-            let replicas = view.state.replicas(it.guest);
+            // A volume that a pending change adds has not been used yet.
+            let is_present = view
+                .state
+                .replicated(it.guest)
+                .any(|own| own.name == it.name);
+            let replicas = view.state.replicas(it.guest).filter(|_| is_present);
             replicas.is_some_and(|it| !it.in_sync.is_empty())
         }
         VolumeKind::Ephemeral => false,
@@ -483,7 +488,7 @@ pub fn retry_waiting_guests(
     is_provided: impl Fn(&Volume) -> bool,
 ) -> Result<()> {
     let view = client.view()?;
-    let volumes = view.state.volumes.iter().flatten();
+    let volumes = view.state.all_volumes();
     for volume in volumes.filter(|it| is_provided(it)) {
         let (guest, wanted) = (volume.guest, Wanted::Running);
         let known = view.state.guest(guest);

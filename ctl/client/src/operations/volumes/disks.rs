@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::datasets::DiskFormat;
-use cluster_proto::state::types::{Phase, Volume, VolumeKind, Wanted};
+use cluster_proto::state::types::{Phase, Volume, Wanted};
 use hearth_pack::{FullClusterState, Size};
 use storage::VolumeName;
 
@@ -147,7 +147,7 @@ pub fn snapshots_on(
 
 /// The boards on which the cluster state expects a volume of this name.
 pub fn expected_boards(state: &FullClusterState, name: &str) -> Vec<BoardId> {
-    let volumes = state.volumes.iter().flatten();
+    let volumes = state.all_volumes();
     let matching = volumes.filter(|it| it.name == name);
     let boards = matching.flat_map(|it| state.boards_of(it).iter());
     let mut boards: Vec<_> = boards.collect();
@@ -161,8 +161,20 @@ pub fn attachments<'a>(
     view: &'a ClusterView,
     name: &'a VolumeName,
 ) -> impl Iterator<Item = &'a Volume> {
-    let volumes = view.state.volumes.iter().flatten();
-    volumes.filter(|it| it.name == name.as_str() && it.kind != VolumeKind::Ephemeral)
+    let volumes = view.state.volumes();
+    volumes.filter(|it| it.name == name.as_str() && it.is_stored())
+}
+
+/// The same, followed by those that guests get only at their next start.
+pub fn claims<'a>(view: &'a ClusterView, name: &'a VolumeName) -> impl Iterator<Item = &'a Volume> {
+    let pending = view
+        .state
+        .guests()
+        .filter_map(|it| view.state.pending(it.0));
+    let pending = pending
+        .flat_map(|it| it.stored())
+        .filter(|it| it.name == name.as_str());
+    attachments(view, name).chain(pending)
 }
 
 /// True if a guest has an owner, or is waiting for one.
@@ -289,7 +301,7 @@ mod tests {
         let name = VolumeName::new("data").unwrap();
         assert_eq!(expected_boards(&scene.0.state, name.as_str()), []);
         scene.replicate();
-        let data = &scene.0.state.volumes.iter().flatten().last();
+        let data = &scene.0.state.all_volumes().last();
         let name = VolumeName::new(&data.expect("one").name).unwrap();
         assert_eq!(
             expected_boards(&scene.0.state, name.as_str()),

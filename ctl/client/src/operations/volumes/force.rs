@@ -148,7 +148,7 @@ fn least_useful(view: &ClusterView, id: GuestId, set: &Replicas) -> Option<Board
 /// Says why a guest with replicas on `holders` cannot be forced to the one on `board`, and what to do.
 fn obstacle(view: &ClusterView, id: GuestId, holders: BoardSet, board: BoardId) -> Option<String> {
     let guest = view.state.guest(id)?;
-    let (name, on) = (&guest.spec.name, view.board_name(board));
+    let (name, on) = (&guest.name, view.board_name(board));
     if !holders.has(board) {
         let boards: Vec<_> = holders.iter().map(|it| view.board_name(it)).collect();
         let boards = listed(&boards, "or");

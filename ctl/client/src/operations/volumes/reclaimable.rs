@@ -25,8 +25,8 @@ pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String
     let volumes = disk.volumes.iter().chain(&disk.interrupted);
     let mut items = Vec::from_iter(volumes.filter_map(|it| of_volume(view, board, it)));
     let is_named = |name: &str| {
-        let mut all = view.state.volumes.iter().flatten();
-        all.any(|it| view.state.volume_template(it).is_some_and(|it| it == name))
+        let mut all = view.state.all_volumes();
+        all.any(|it| it.options.template.as_ref().is_some_and(|it| it == name))
     };
     let templates = disk.templates.iter().filter(|it| !is_named(&it.name));
     items.extend(templates.map(|it| Item {
@@ -67,7 +67,7 @@ pub fn former_copies<'a>(
         .filter(move |it| user(view, board, it).is_none());
     unused.filter_map(move |volume| {
         let (name, board) = (&volume.name, &disk.board);
-        let mut all = state.volumes.iter().flatten();
+        let mut all = state.all_volumes();
         let guest = all
             .find(|it| it.name == name.as_str() && has_moved_on(it.guest))?
             .guest;
@@ -82,7 +82,7 @@ pub fn former_copies<'a>(
 
 /// The guest that has this volume of `board`.
 fn user(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<GuestId> {
-    let mut all = view.state.volumes.iter().flatten();
+    let mut all = view.state.all_volumes();
     let attached =
         all.find(|it| it.name == volume.name.as_str() && view.state.boards_of(it).has(board));
     attached.map(|it| it.guest)

@@ -471,7 +471,7 @@ fn best_other_board(
     replicas: &Replicas,
     disks: &[(BoardId, Disk)],
 ) -> Option<BoardId> {
-    let allowed = view.state.guest(id)?.spec.allowed;
+    let allowed = view.state.guest(id)?.settings.allowed;
     let may =
         |board: BoardId| !replicas.boards.has(board) && (allowed.is_empty() || allowed.has(board));
     let others = disks.iter().filter(|it| may(it.0));

@@ -7,8 +7,8 @@ use storage::VolumeName;
 
 use super::create::VolumeChanged;
 use super::disks::{
-    VolumeInfo, attachments, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list,
-    no_disk, volume_name,
+    VolumeInfo, attachments, board_ids, claims, disk_of, expected_boards, hosts, marked_disks,
+    name_list, no_disk, volume_name,
 };
 use super::relocate::move_in_progress;
 use super::task::{removal, run_task};
@@ -68,10 +68,12 @@ pub(super) fn boards_of(copies: &[UnusedCopy]) -> Vec<BoardId> {
 
 /// Refuses a volume that its guest gives up only at its next start.
 fn refuse_until_restart(view: &ClusterView, name: &VolumeName, board: BoardId) -> Result<()> {
-    let here = attachments(view, name).filter(|it| view.state.boards_of(it).has(board));
+    let here = claims(view, name).filter(|it| view.state.boards_of(it).has(board));
+    let is_attached = |guest| attachments(view, name).any(|it| it.guest == guest);
+    let may_give_up = |guest| view.state.pending(guest).is_some() && is_attached(guest);
     match here.map(|it| it.guest).collect::<Vec<_>>()[..] {
-        // A successor that kept the volume would be a second user.
-        [guest] if view.state.successor(guest).is_some() => Err(Code::Conflict.error(format!(
+        // A pending change that kept the volume would be a second claim.
+        [guest] if may_give_up(guest) => Err(Code::Conflict.error(format!(
             "the volume {name} belongs to a guest until that restarts: run `hearth guest reboot {}`",
             view.guest_name(guest)
         ))),

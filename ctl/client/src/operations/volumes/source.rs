@@ -1,6 +1,6 @@
 //! Which board's copy of a volume a snapshot or an export reads.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, GuestSet};
 use cluster_proto::state::types::{Phase, Replicas, VolumeKind};
 use storage::VolumeName;
 
@@ -162,10 +162,11 @@ pub fn writer(view: &ClusterView, name: &VolumeName, board: BoardId) -> Option<(
 
 /// The guests that have the volume of that name on a board.
 pub fn users(view: &ClusterView, name: &VolumeName, board: BoardId) -> Vec<GuestId> {
-    let volumes = view.state.volumes.iter().flatten();
+    let volumes = view.state.all_volumes();
     let matching =
         volumes.filter(|it| it.name == name.as_str() && view.state.boards_of(it).has(board));
-    matching.map(|it| it.guest).collect()
+    let guests: GuestSet = matching.map(|it| it.guest).collect();
+    guests.iter().collect()
 }
 
 /// The replica group to which the volume of that name on a board belongs, and its guest.
@@ -175,10 +176,8 @@ fn replicas<'a>(
     board: BoardId,
 ) -> Option<(GuestId, &'a Replicas)> {
     let replicated = attachments(view, name).filter(|it| it.kind == VolumeKind::Replicated);
-    let sets = replicated.filter_map(|it| Some((it.guest, view.state.replicas(it.guest)?)));
-    // A pending successor has no data of its own yet.
-    sets.filter(|it| it.1.boards.has(board))
-        .min_by_key(|it| view.state.is_successor(it.0))
+    let mut sets = replicated.filter_map(|it| Some((it.guest, view.state.replicas(it.guest)?)));
+    sets.find(|it| it.1.boards.has(board))
 }
 
 /// True if the cluster state counts a board's copy as current, and the board's disk has not been swapped since.
@@ -291,8 +290,7 @@ mod tests {
         let both = [(ALPHA, 0), (BETA, 0)];
         assert_refused(chosen(&scene, &both, &[]), "say which one by --board");
         scene.replicate();
-        let mut volumes = scene.0.state.volumes.iter_mut().flatten();
-        let volume = volumes.find(|it| it.guest == WEB).unwrap();
+        let volume = &mut scene.0.state.definition_mut(WEB).unwrap().volumes[0];
         (volume.kind, volume.board) = (VolumeKind::Local, BETA);
         assert_eq!(chosen(&scene, &both, &[]), Ok(vec![BETA]));
         assert_refused(chosen(&scene, &both[..1], &[]), "no board that answers");

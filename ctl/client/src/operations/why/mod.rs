@@ -288,7 +288,7 @@ fn explain_with_spare(
             let on = owner.map_or_else(|| "nowhere".into(), board);
             let phase = words::phase(phase);
             let is_balanced = matches!(why.reason, Reason::Balanced | Reason::Needed);
-            let strain = view.state.extensions[id.at()].strain.as_ref();
+            let strain = view.state.guest(id).and_then(|it| it.strain.as_ref());
             let strain = strain.filter(|_| is_balanced);
             match strain.and_then(|strain| advice::strain_text(view, id, strain)) {
                 Some(strain) => format!("{name} is {phase} on {on}: {cause}; {strain}"),

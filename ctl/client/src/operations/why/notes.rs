@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{self, Verdict};
+use cluster_proto::shares::claim_of;
 use cluster_proto::state::types::{EventKind, Guest, Reason};
 
 use super::GuestExplanation;
@@ -139,7 +140,8 @@ pub(super) fn notes(
     let guest = view.state.guest(id);
     if let Some((owner, guest)) = owner.zip(guest)
         && view.state.limits(id).is_none()
-        && let Some(short) = shortfall(view, owner, id, guest.into())
+        && let Some(claim) = claim_of(&view.state, id)
+        && let Some(short) = shortfall(view, owner, id, claim)
     {
         let cap = guest.share.cap;
         notes.push(format!(
@@ -162,7 +164,7 @@ pub(super) fn migration_notes(
     advice: &mut Vec<Advice>,
 ) -> Vec<String> {
     let mut notes = Vec::new();
-    let name = &guest.spec.name;
+    let name = &guest.name;
     if let Some(order) = &guest.moving {
         let cancel = ActionId::CancelMigration.offer(name, advice);
         notes.push(format!(

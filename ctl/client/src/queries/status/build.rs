@@ -39,7 +39,7 @@ impl ClusterStatus {
         let guests: Vec<_> = view
             .state
             .guests()
-            .filter(|it| !view.state.is_successor(it.0) && !view.state.is_template(it.0))
+            .filter(|it| !view.state.is_template(it.0))
             .map(|(id, epoch, guest)| guest_status(view, &reports.learned, id, epoch.0, guest))
             .collect();
         let boards: Vec<_> = view
@@ -133,7 +133,7 @@ fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {
         guests: view
             .state
             .owned_by(id)
-            .map(|(_, _, guest)| guest.spec.name.to_string())
+            .map(|(_, _, guest)| guest.name.to_string())
             .collect(),
     }
 }
@@ -148,7 +148,7 @@ fn guest_status(
     let trouble = diagnose_guest(view, id, guest);
     let owned = guest.phase != Phase::Unowned;
     GuestStatus {
-        name: guest.spec.name.to_string(),
+        name: guest.name.to_string(),
         number: id.0,
         manager: ManagerId::from(view.state.manager(id)),
         group: view.state.group_of(id).map(|it| view.group_name(it)),
@@ -162,17 +162,17 @@ fn guest_status(
         epoch,
         container: view.state.is_container(id),
         holds_key: holds_key(&view.state, id),
-        vcpus: guest.spec.vcpus,
-        memory_mib: guest.spec.memory_mib,
+        vcpus: view.state.definition(id).vcpus,
+        memory_mib: view.state.definition(id).memory_mib,
         ram_mib: view.ram_mib(id),
-        priority: guest.spec.priority,
+        priority: guest.settings.priority,
         policy: view.state.guest_policy(id).into(),
         failures: guest.failures,
         reason: words::guest_reason(guest).into(),
         reason_id: guest.cause().into(),
         moves_to: guest.moving.as_ref().map(|order| view.board_name(order.to)),
         move_progress: MigrationProgress::of(view, id),
-        changes_at_next_start: view.state.successor(id).is_some(),
+        changes_at_next_start: view.state.pending(id).is_some(),
         stays_because: stage::abort_reason(guest).map(|it| words::abort_reason(it).into()),
         stays_because_id: stage::abort_reason(guest).map(ReasonId::from),
         cpu_cap: guest.share.cap,

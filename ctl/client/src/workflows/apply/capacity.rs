@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::placement::{Choice, Verdict, choose, verdict};
-use cluster_proto::state::types::{Image, Phase, Wanted};
+use cluster_proto::state::types::{Guest, Image, Phase, Wanted};
 use hearth_pack::FullClusterState;
 
 use super::groups;
@@ -92,12 +92,7 @@ fn keeps_a_volume(
 }
 
 fn remove(state: &mut FullClusterState, guests: GuestSet) {
-    guests
-        .iter()
-        .for_each(|it| state.guests[it.at()].guest = None);
-    for volume in &mut state.volumes {
-        volume.take_if(|it| guests.has(it.guest));
-    }
+    guests.iter().for_each(|it| state.forget_guest(it));
 }
 
 /// Puts a guest into `all` as configured, without an owner. Returns its slot, and whether it is restarted now.
@@ -113,33 +108,27 @@ fn reconfigure(
         Step::SetGroup { .. } => groups::named(wanted, name)?.template,
         _ => find_guest(wanted, name)?.0,
     };
-    let configured = wanted.guest(slot)?;
-    let (guest, runs) = match *step {
-        Step::Replace { guest, .. } => {
-            // A guest that has no board now loses nothing if it still finds none.
-            let now = all.guest(guest)?;
-            let runs = now.wanted == Wanted::Running && now.phase != Phase::Unowned;
-            remove(all, GuestSet::of(guest));
-            (guest, runs)
-        }
-        _ => {
-            let free = all.guests.iter().position(|it| it.guest.is_none())?;
-            (GuestId(u16::try_from(free).ok()?), false)
-        }
-    };
-    let mut configured = configured.clone();
-    configured.phase = Phase::Unowned;
+    let settings = wanted.guest(slot)?.settings;
+    let mut definition = wanted.definition(slot).clone();
+    definition
+        .volumes
+        .iter_mut()
+        .for_each(|it| it.board = home(it.board));
     // The operator knows a template by its group's name.
-    configured.spec.name = name.try_into().ok()?;
-    all.guests[guest.at()].guest = Some(configured);
-    all.use_guest_slot(guest);
-    let volumes = wanted.volumes.iter().flatten();
-    for volume in volumes.filter(|it| it.guest == slot) {
-        let free = all.volumes.iter_mut().find(|it| it.is_none())?;
-        let placed = free.insert(volume.clone());
-        (placed.guest, placed.board) = (guest, home(volume.board));
-    }
-    Some((guest, runs && restart))
+    let name = name.try_into().ok()?;
+    let Step::Replace { guest: id, .. } = *step else {
+        return Some((all.insert_guest(&name, settings, &definition).ok()?, false));
+    };
+    let guest = all.guest_mut(id)?;
+    // A guest that has no board now loses nothing if it still finds none.
+    let runs = guest.wanted == Wanted::Running && guest.phase != Phase::Unowned;
+    *guest = Guest {
+        replicas: guest.replicas.clone(),
+        ..Guest::new(guest.uid(), name, settings, guest.definition)
+    };
+    let slot = guest.definition;
+    all.store_definition(slot, id, &definition);
+    Some((id, runs && restart))
 }
 
 /// Assigns a guest to a board in `state`, or says what keeps it from each.
@@ -153,7 +142,7 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
         // A guest of lower priority makes way for it.
         Choice::Displace(..) => {}
         Choice::Nowhere => {
-            let name = guest.spec.name.clone();
+            let name = guest.name.clone();
             let boards = state.boards().filter(|it| !it.1.witness);
             let why = boards.map(|(board, _)| {
                 let verdict = verdict(state, id, board);
@@ -187,12 +176,12 @@ mod tests {
         let (digest, size) = ([7; 32], mib << 20);
         let image = Image { digest, size, held };
         goal.0.state.images.push(image).expect("room");
-        let web = goal.0.state.guests[WEB.at()].guest.as_mut();
-        web.expect("it is there").spec.kernel = digest;
+        goal.definition().kernel = digest;
         let change = Change {
             step: Step::Replace {
                 guest: WEB,
-                by: None,
+                expected: goal.web().revision,
+                is_pending: false,
             },
             name: "web".into(),
             text: String::new(),

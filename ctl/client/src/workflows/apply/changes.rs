@@ -2,7 +2,7 @@
 //! configuration would begin.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{DeviceSpec, Manager, Protection, ReplicaRules, Wanted};
+use cluster_proto::state::types::{Manager, Protection, ReplicaRules, Wanted};
 use hearth_pack::{FullClusterState, protect};
 
 use super::groups::GroupChanges;
@@ -11,28 +11,22 @@ use super::managers::{adoption, may_take};
 use super::policies::{grace_change, policy_change};
 use super::services::{self, KeptGuests};
 use super::step::{Change, Step};
-use crate::cluster::connection::SUCCESSOR_SUFFIX;
 use crate::cluster::standalone::{find_guest, is_independent};
 use crate::operations::power::order::start_order;
-use crate::operations::protection::volume_conflict;
 use crate::plan::difference;
 
 /// What the configuration asks for.
 pub struct Goal<'a> {
     /// The state with which its cluster would begin.
     pub state: &'a FullClusterState,
-    /// The former name (`was`) and the device spec of each guest, in the order of that state.
-    pub guests: Vec<(Option<String>, DeviceSpec)>,
+    /// The former name (`was`) of each guest, in the order of that state.
+    pub former_names: Vec<Option<String>>,
     /// Whose definitions these are.
     pub manager: Manager,
 }
 
-/// All changes, in the order in which they are made. `device_specs` supplies those that `now` does not record.
-pub fn changes(
-    now: &FullClusterState,
-    goal: &Goal<'_>,
-    device_specs: &dyn Fn(GuestId) -> Option<DeviceSpec>,
-) -> Vec<Change> {
+/// All changes, in the order in which they are made.
+pub fn changes(now: &FullClusterState, goal: &Goal<'_>) -> Vec<Change> {
     let left = now.boards().filter(|it| goal.state.board(it.0).is_none());
     let left = left.map(|(board, it)| {
         let text = match it.witness {
@@ -48,10 +42,10 @@ pub fn changes(
     let mut kept = KeptGuests::new();
     // In this order a guest's dependencies exist by their new names, and no step closes a cycle with an old `after`.
     let order = start_order(goal.state);
-    let mut guests: Vec<_> = goal.state.guests().zip(&goal.guests).collect();
+    let mut guests: Vec<_> = goal.state.guests().zip(&goal.former_names).collect();
     guests.sort_by_cached_key(|((id, ..), _)| order.iter().position(|it| it == id));
-    for ((id, _, wanted), (former, device_spec)) in guests {
-        let name = wanted.spec.name.as_str();
+    for ((id, _, wanted), former) in guests {
+        let name = wanted.name.as_str();
         let known = find_guest(now, name).or_else(|| find_guest(now, former.as_deref()?));
         let Some((guest, has)) = known else {
             all.push(Step::Create.on(name, format!("guest {name} is new")));
@@ -61,34 +55,23 @@ pub fn changes(
         if !may_take(goal.manager, now.manager(guest)) {
             continue;
         }
-        let recorded = now.device_spec(guest).cloned();
-        let recorded = recorded.or_else(|| device_specs(guest));
-        let present = Machine {
-            state: now,
-            id: guest,
-            spec: &has.spec,
-            device_spec: recorded.as_ref().unwrap_or(device_spec),
-        };
-        let configured = Machine {
-            state: goal.state,
-            id,
-            spec: &wanted.spec,
-            device_spec,
+        let Some((present, configured)) = Machine::of(now, guest).zip(Machine::of(goal.state, id))
+        else {
+            continue;
         };
         let mut live = live_change(&present, &configured, goal.manager);
         let restart = restart_change(&present, &configured);
         // A stopped guest gets its new devices before it is started, so that it does not boot with the old ones.
-        let starts = (has.wanted, wanted.spec.wanted) == (Wanted::Stopped, Wanted::Running)
-            && has.spec.wanted == Wanted::Stopped;
-        all.extend(live.take_if(|_| !starts || restart.is_none()));
+        let starts = (has.wanted, wanted.settings.wanted) == (Wanted::Stopped, Wanted::Running)
+            && has.settings.wanted == Wanted::Stopped;
+        // A stop would put the pending change into effect that is to be replaced or dropped.
+        let stops = now.pending(guest).is_some() && wanted.settings.wanted == Wanted::Stopped;
+        all.extend(live.take_if(|_| !(starts || stops) || restart.is_none()));
         all.extend(policy_change(now, guest, name, goal.state.guest_policy(id)));
         let kind = goal.state.protection_state(id).wanted;
         let mut protection = protection_change(now, guest, name, kind);
         // If the guest's current volumes rule the protection out, it is set after they have changed.
-        let allows = |id| volume_conflict(now, id, kind).is_none();
-        all.extend(
-            protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
-        );
+        all.extend(protection.take_if(|_| now.definitions_of(guest).all(|it| kind.suits(it))));
         let rules = goal.state.replicas(id).map(|it| it.rules);
         all.extend(rules.and_then(|rules| rules_change(now, guest, name, rules)));
         all.extend(restart);
@@ -98,11 +81,6 @@ pub fn changes(
     let groups = GroupChanges::between(now, goal.state);
     let new = all.iter().find(|it| it.step == Step::Create);
     let gone = removed_guests(now, &kept, new.map(|it| it.name.as_str()));
-    // Successors left by an interrupted run are removed first, since this run may need their names.
-    let (leftovers, gone): (Vec<_>, Vec<_>) = gone
-        .into_iter()
-        .partition(|it| it.name.ends_with(SUCCESSOR_SUFFIX));
-    all.splice(..0, leftovers);
     all.extend(groups.set);
     all.extend(services::removed(now, goal.state));
     // New members are judged by the new health checks, and back ends leave their services before they are removed.
@@ -138,7 +116,7 @@ fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) 
         Step::Delete { guest }.on(name, text)
     };
     let gone = now.guests().filter(|it| is_gone(it.0));
-    gone.map(|it| change(it.0, &it.2.spec.name)).collect()
+    gone.map(|it| change(it.0, &it.2.name)).collect()
 }
 
 fn new_boards(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
@@ -183,7 +161,7 @@ fn live_change(
     configured: &Machine<'_>,
     manager: Manager,
 ) -> Option<Change> {
-    let (old, new, guest) = (present.spec, configured.spec, present.id);
+    let (old, new, guest) = (present.guest, configured.guest, present.id);
     let state = |wanted: Wanted| match wanted {
         Wanted::Running => "running",
         Wanted::Stopped => "stopped",
@@ -194,8 +172,9 @@ fn live_change(
     differences.extend(present.placement_differences(configured));
     differences.extend(present.volume_option_differences(configured));
     // A manual start or stop stands until `wanted` changes in the configuration.
-    if new.wanted != old.wanted && new.wanted != present.state.guest(guest)?.wanted {
-        differences.push(format!("is to be {}", state(new.wanted)));
+    let wanted = new.settings.wanted;
+    if wanted != old.settings.wanted && wanted != old.wanted {
+        differences.push(format!("is to be {}", state(wanted)));
     }
     let text = format!("guest {}: {}", old.name, differences.join("; "));
     (!differences.is_empty()).then(|| Step::Revise { guest }.on(&new.name, text))
@@ -205,32 +184,40 @@ fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change>
     let (now, guest) = (present.state, present.id);
     let home = |board| now.current_home(guest, board);
     let differences = present.device_differences(wanted, &home);
-    let name = &wanted.spec.name;
-    let pending = now.successor(guest);
+    let (name, expected, pending) = (
+        &wanted.guest.name,
+        present.guest.revision,
+        present.pending(),
+    );
     if differences.is_empty() {
         let text = format!("guest {name}: stays as it is, also when it starts next");
-        return pending.map(|by| Step::DropPending { guest, by }.on(name, text));
+        return pending.map(|_| Step::DropPending { guest, expected }.on(name, text));
     }
-    let same = |by: &GuestId| {
-        let successor = now
-            .device_spec(*by)
-            .and_then(|device_spec| Machine::of(now, *by, device_spec));
-        successor.is_some_and(|successor| successor.device_differences(wanted, &home).is_empty())
+    // Until the guest has replicas, only its pending change knows how they are to be kept.
+    let rules = |it: &Machine<'_>| {
+        it.state
+            .replica_plan(it.id, it.definition)
+            .map(|it| it.rules)
     };
-    // Until the guest has replicas, only its successor knows how they are to be kept.
-    let rules = |state: &FullClusterState, id| state.replicas(id).map(|it| it.rules);
-    let has_rules = |by: &GuestId| {
-        now.replicas(guest).is_some() || rules(now, *by) == rules(wanted.state, wanted.id)
-    };
-    let by = pending.filter(same).filter(has_rules);
+    let is_pending = pending.is_some_and(|it| {
+        it.device_differences(wanted, &home).is_empty()
+            && (now.replicas(guest).is_some() || rules(&it) == rules(wanted))
+    });
     let text = format!("guest {name}: {}", differences.join("; "));
-    Some(Step::Replace { guest, by }.on(name, text))
+    Some(
+        Step::Replace {
+            guest,
+            expected,
+            is_pending,
+        }
+        .on(name, text),
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::BoardSet;
-    use cluster_proto::state::types::{Board, GuestSpec};
+    use cluster_proto::state::types::{Board, Guest};
 
     use super::*;
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
@@ -238,26 +225,22 @@ mod tests {
     /// The changes that turn `now` into `goal`, as sentences.
     fn planned(now: &Scene, goal: &Scene, former: Option<&str>) -> Vec<String> {
         let guests = goal.0.state.guests();
-        let guests = guests
-            .map(|_| (former.map(String::from), DeviceSpec::PLAIN))
-            .collect();
+        let former_names = guests.map(|_| former.map(String::from)).collect();
         let state = &goal.0.state;
         let manager = Manager::File;
         let all = changes(
             &now.0.state,
             &Goal {
                 state,
-                guests,
+                former_names,
                 manager,
             },
-            &|_| Some(DeviceSpec::PLAIN),
         );
         all.into_iter().map(|change| change.text).collect()
     }
 
-    fn spec(scene: &mut Scene) -> &mut GuestSpec {
-        let guest = scene.0.state.guests[WEB.at()].guest.as_mut();
-        &mut guest.expect("it is there").spec
+    fn web(scene: &mut Scene) -> &mut Guest {
+        scene.0.state.guest_mut(WEB).unwrap()
     }
 
     #[test]
@@ -291,11 +274,12 @@ mod tests {
     #[test]
     fn what_waits_for_a_start_is_told_from_what_does_not() {
         let (now, mut goal) = (Scene::new(), Scene::new());
-        let wanted = spec(&mut goal);
-        (wanted.priority, wanted.allowed) = (9, BoardSet(0b11));
+        let settings = &mut web(&mut goal).settings;
+        (settings.priority, settings.allowed) = (9, BoardSet(0b11));
+        let wanted = goal.definition();
         (wanted.memory_mib, wanted.vcpus) = (500, 2);
         wanted.command_line = "quiet".try_into().unwrap();
-        goal.0.state.extensions[WEB.at()].stay = true;
+        goal.0.state.guest_mut(WEB).unwrap().settings.stay = true;
         assert_eq!(
             planned(&now, &goal, None),
             [
@@ -308,9 +292,9 @@ mod tests {
     #[test]
     fn a_stopped_guest_is_changed_before_it_is_started() {
         let (mut now, mut goal) = (Scene::new(), Scene::new());
-        let stopped = now.0.state.guests[WEB.at()].guest.as_mut().unwrap();
-        (stopped.wanted, stopped.spec.wanted) = (Wanted::Stopped, Wanted::Stopped);
-        spec(&mut goal).memory_mib = 500;
+        let stopped = now.0.state.guest_mut(WEB).unwrap();
+        (stopped.wanted, stopped.settings.wanted) = (Wanted::Stopped, Wanted::Stopped);
+        goal.definition().memory_mib = 500;
         assert_eq!(
             planned(&now, &goal, None),
             [
@@ -323,7 +307,7 @@ mod tests {
     #[test]
     fn a_guest_that_says_what_it_was_is_the_same() {
         let (now, mut goal) = (Scene::new(), Scene::new());
-        spec(&mut goal).name = "shop".try_into().unwrap();
+        web(&mut goal).name = "shop".try_into().unwrap();
         assert_eq!(
             planned(&now, &goal, Some("web")),
             ["guest web: is called shop"]

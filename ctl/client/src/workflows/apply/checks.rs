@@ -22,7 +22,7 @@ fn moved_home(
 ) -> Option<BoardId> {
     let home = pinned_by_volume(now, guest)?;
     let (has, wants) = (names_of(now, guest), names_of(wanted, id));
-    let allowed = wanted.guest(id)?.spec.allowed;
+    let allowed = wanted.guest(id)?.settings.allowed;
     let is_excluded = wanted.replicas(id).is_some() && !allowed.is_empty() && !allowed.has(home);
     (is_excluded && wants.iter().any(|it| has.contains(it))).then_some(home)
 }
@@ -73,7 +73,7 @@ pub fn check_protection(view: &ClusterView, found: &[Change]) -> Result<()> {
     for Change { step, name, .. } in found {
         if let Step::Protect { guest, wanted } = *step
             && view.is_owned(guest)
-            && let Some((why, _)) = volume_conflict(&view.state, guest, wanted)
+            && let Some((why, _)) = volume_conflict(view.state.definition(guest), wanted)
         {
             return Err(Code::Conflict.error(format!(
                 "guest {name} cannot be protected before it has its new disks: {why}. \
@@ -125,10 +125,9 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
                 _ => false,
             })
         };
-        let volumes = view.state.volumes.iter().flatten();
+        let volumes = view.state.volumes();
         let mut there = volumes.filter(|it| view.state.boards_of(it).has(board));
-        let stays =
-            there.find(|it| !view.state.is_successor(it.guest) && !changes_before(it.guest));
+        let stays = there.find(|it| !changes_before(it.guest));
         if let Some(volume) = stays {
             let guest = view.guest_name(volume.guest);
             let copies = view.state.boards_of(volume);
@@ -171,7 +170,7 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
 
 /// True if `hearth volume move` could choose `board` for a copy of the guest's volumes.
 pub(crate) fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {
-    let allowed = view.state.guest(guest).map(|it| it.spec.allowed);
+    let allowed = view.state.guest(guest).map(|it| it.settings.allowed);
     let disk = view.report(board).and_then(|it| it.disk());
     view.state.tenure(board).0 != 0
         && allowed.is_some_and(|it| it.is_empty() || it.has(board))

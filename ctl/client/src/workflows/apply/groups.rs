@@ -1,8 +1,7 @@
 //! How the configuration's groups differ from the cluster's.
 
-use cluster_proto::guest_from_manifest::default_device_spec;
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
-use cluster_proto::state::types::{DeviceSpec, Group, GroupSpec, Manager, Operation, Template};
+use cluster_proto::state::types::{Group, GroupSpec, Manager, Operation};
 use hearth_pack::parse::{GroupSize, Ipv4Range};
 use hearth_pack::{FullClusterState, options_text, protect};
 
@@ -141,9 +140,7 @@ fn template_differences(
     let protection =
         |state: &FullClusterState, id| protect::name(state.protection_state(id).wanted);
     let protection = difference("protect", protection(now, old), protection(goal, new));
-    let (old_device_spec, new_device_spec) = (device_spec(now, old), device_spec(goal, new));
-    let machines =
-        Machine::of(now, old, &old_device_spec).zip(Machine::of(goal, new, &new_device_spec));
+    let machines = Machine::of(now, old).zip(Machine::of(goal, new));
     let Some((old, new)) = machines else {
         return Vec::new();
     };
@@ -157,28 +154,12 @@ fn template_differences(
     differences
 }
 
-fn device_spec(state: &FullClusterState, id: GuestId) -> DeviceSpec {
-    let default =
-        || default_device_spec(state.volumes.iter().flatten().filter(|it| it.guest == id));
-    state.device_spec(id).cloned().unwrap_or_else(default)
-}
-
-/// The operation that changes `group`, or creates one. `template` is a guest that was made to become its template.
-pub fn operation(
-    spec: &GroupSpec,
-    group: Option<GroupId>,
-    template: Option<GuestId>,
-) -> Result<Operation> {
-    let spec = spec.clone();
-    match (group, template.map(|guest| Template::Adopt { guest })) {
-        (Some(group), template) => Ok(Operation::UpdateGroup {
-            group,
-            spec,
-            template,
-        }),
-        (None, Some(template)) => Ok(Operation::CreateGroup { spec, template }),
-        (None, None) => {
-            Err(Code::InvalidRequest.error(format!("group {} has no template", spec.name)))
-        }
-    }
+/// The operation that changes a group, and leaves it its template.
+pub fn update(spec: &GroupSpec, group: Option<GroupId>) -> Result<Operation> {
+    let missing = || Code::InvalidRequest.error(format!("group {} has no template", spec.name));
+    Ok(Operation::UpdateGroup {
+        group: group.ok_or_else(missing)?,
+        spec: spec.clone(),
+        original: None,
+    })
 }

@@ -35,8 +35,7 @@ pub fn adopt_present_boards(
             // A rehearsal also advances the log, which the view must not do.
             let mut after = state.clone();
             if rehearse(&mut after, operation.clone()).is_ok() {
-                state.extensions.clone_from(&after.extensions);
-                state.volumes.clone_from(&after.volumes);
+                state.definitions.clone_from(&after.definitions);
                 operations.push(operation);
             }
         }

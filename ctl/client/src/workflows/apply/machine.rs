@@ -4,13 +4,12 @@ use cluster_proto::ids::{BoardId, GuestId, GuestSet};
 use cluster_proto::manifest::MAX_NICS;
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{
-    DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
-    VolumeKind, VolumeOptionList, VolumeOptions,
+    Definition, Guest, GuestSettings, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL,
+    Volume, VolumeKind, VolumeOptionList, VolumeOptions,
 };
 use hearth_pack::container::{DATA_SERIAL, IMAGE_SERIAL};
 use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
-use crate::cluster::devices::{devices_of, ram_mib};
 use crate::cluster::standalone::find_guest;
 use crate::operations::firmware::{is_seed, seed_of};
 use crate::operations::power::order;
@@ -29,33 +28,38 @@ pub enum ContainerDifference {
 pub struct Machine<'a> {
     pub state: &'a FullClusterState,
     pub id: GuestId,
-    pub spec: &'a GuestSpec,
-    pub device_spec: &'a DeviceSpec,
+    pub guest: &'a Guest,
+    /// Its present definition, or its pending one.
+    pub definition: &'a Definition,
 }
 
 impl<'a> Machine<'a> {
-    pub fn of(
-        state: &'a FullClusterState,
-        id: GuestId,
-        device_spec: &'a DeviceSpec,
-    ) -> Option<Self> {
-        let spec = &state.guest(id)?.spec;
+    /// A guest with its present definition.
+    pub fn of(state: &'a FullClusterState, id: GuestId) -> Option<Self> {
         Some(Self {
             state,
             id,
-            spec,
-            device_spec,
+            guest: state.guest(id)?,
+            definition: state.definition(id),
+        })
+    }
+
+    /// The same guest with its pending definition.
+    pub fn pending(&self) -> Option<Self> {
+        Some(Self {
+            definition: self.state.pending(self.id)?,
+            ..*self
         })
     }
 
     fn keys(&self) -> MachineKeys {
-        self.state.machine_options(self.id).into()
+        self.definition.machine.into()
     }
 
     /// The differences in placement, `after` and `on_poweroff`, which can change while the guest runs.
     pub fn placement_differences(&self, wanted: &Self) -> Vec<String> {
-        let (old, new) = (self.spec, wanted.spec);
-        let boards = |spec: &GuestSpec| {
+        let (old, new) = (&self.guest.settings, &wanted.guest.settings);
+        let boards = |spec: &GuestSettings| {
             if spec.allowed.is_empty() {
                 return "everywhere".to_string();
             }
@@ -64,9 +68,7 @@ impl<'a> Machine<'a> {
             let has_new = spec.allowed.len() > names.len();
             names.join(", ") + if has_new { " and new ones" } else { "" }
         };
-        let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
         let on_poweroff = |it: &Self| it.keys().on_poweroff;
-        let stay = |it: &Self| it.state.is_to_stay(it.id);
         let after = |it: &Self| match it.state.dependencies(it.id) {
             GuestSet::EMPTY => "none".into(),
             after => order::names(it.state, after),
@@ -74,11 +76,11 @@ impl<'a> Machine<'a> {
         let differences = [
             difference("priority", old.priority, new.priority),
             difference("apart", old.apart, new.apart),
-            difference("prefer_apart", prefer_apart(self), prefer_apart(wanted)),
+            difference("prefer_apart", old.prefer_apart, new.prefer_apart),
             (old.allowed != new.allowed)
                 .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
             difference("after", after(self), after(wanted)),
-            difference("stay", stay(self), stay(wanted)),
+            difference("stay", old.stay, new.stay),
             difference("on_poweroff", on_poweroff(self), on_poweroff(wanted)),
         ];
         differences.into_iter().flatten().collect()
@@ -93,9 +95,9 @@ impl<'a> Machine<'a> {
         // A clone or a restored guest may have its container's image without the template.
         let volumes = self.state.volumes_of(self.id).zip(options);
         for (volume, new) in volumes.filter(|it| !holds_image(self.state, it.0)) {
-            let old = options_of(self.state, volume);
+            let old = &volume.options;
             let differences = [
-                difference("template", template(&old), template(&new)),
+                difference("template", template(old), template(&new)),
                 difference("thin", old.is_thin, new.is_thin),
                 difference("size in MiB", old.size_mib, new.size_mib),
             ];
@@ -104,7 +106,7 @@ impl<'a> Machine<'a> {
             }
         }
         let has_local_volumes = pinned_by_volume(self.state, self.id).is_some();
-        let is_chosen = |it: &Self| it.state.is_single_copy_chosen(it.id);
+        let is_chosen = |it: &Self| it.definition.is_single_copy_chosen();
         if has_local_volumes && is_chosen(wanted) && !is_chosen(self) {
             all.push("one copy of its volumes is accepted".into());
         }
@@ -117,29 +119,24 @@ impl<'a> Machine<'a> {
         wanted: &Self,
         home: &dyn Fn(BoardId) -> BoardId,
     ) -> Vec<String> {
-        let (old, new) = (self.spec, wanted.spec);
-        let (old_devices, devices) = (self.device_spec, wanted.device_spec);
-        let mib = |it: &Self| {
-            let machine = it.state.machine_options(it.id);
-            format!("{} MiB", ram_mib(it.spec, machine, it.device_spec))
-        };
+        let (old, new) = (self.definition, wanted.definition);
+        let mib = |it: &Self| format!("{} MiB", it.definition.ram_mib());
         let (old_keys, keys) = (self.keys(), wanted.keys());
-        let seed = |it: &Self| seed_of(it.state, it.id);
+        let seed = |it: &Self| seed_of(it.definition);
         let another = |differs: bool, what: &str| differs.then(|| what.to_string());
         let nics = self.macs() != wanted.macs();
-        let disks =
-            self.volumes(home) != wanted.volumes(home) || old_devices.disks != devices.disks;
+        let disks = self.volumes(home) != wanted.volumes(home);
         // A guest's network and its mounts may depend on these, so the plan names them.
-        let serials = |spec: &DeviceSpec| {
-            let all = spec.disks.iter().map(|it| it.serial.to_string());
+        let serials = |definition: &Definition| {
+            let all = definition.volumes.iter().map(|it| it.serial.to_string());
             Vec::from_iter(all.filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str())))
         };
-        let vacant = |it: &Self| it.state.machine_options(it.id).bus.vacant();
+        let vacant = |it: &Self| it.definition.machine.bus.vacant();
         let macs = match self.state.is_template(self.id) {
             true => String::new(),
             false => replaced("address", self.macs(), wanted.macs()),
         };
-        let serials = replaced("serial", serials(old_devices), serials(devices));
+        let serials = replaced("serial", serials(old), serials(new));
         let kernel = another(old.kernel != new.kernel, &format!("another {}", keys.boot));
         let uuids = old_keys.uuid.zip(keys.uuid);
         let uuid = uuids.and_then(|(old, new)| difference("uuid", old, new));
@@ -159,7 +156,12 @@ impl<'a> Machine<'a> {
             another(old.command_line != new.command_line, "another command line"),
             another(nics, &format!("other NICs{macs}")),
             another(
-                old_devices.rules != devices.rules && !nics,
+                !nics
+                    && !old
+                        .nics
+                        .iter()
+                        .map(|it| &it.rules)
+                        .eq(new.nics.iter().map(|it| &it.rules)),
                 "other rules for its NICs",
             ),
             disks.then(|| match self.container_difference(wanted, home) {
@@ -176,12 +178,8 @@ impl<'a> Machine<'a> {
                 vacant(self) != vacant(wanted) && !nics && !disks,
                 "other PCI addresses",
             ),
-            difference(
-                "virtio console",
-                old_devices.virtio_console,
-                devices.virtio_console,
-            ),
-            difference("entropy", old_devices.entropy, devices.entropy),
+            difference("virtio console", old.virtio_console, new.virtio_console),
+            difference("entropy", old.entropy, new.entropy),
         ];
         let addresses =
             (0..MAX_NICS).map(|nic| difference("address", self.address(nic), wanted.address(nic)));
@@ -195,11 +193,13 @@ impl<'a> Machine<'a> {
         home: &dyn Fn(BoardId) -> BoardId,
     ) -> Option<ContainerDifference> {
         let volume = |machine: &Self, serial: &str| {
-            let mut disks = machine.device_spec.disks.iter().zip(machine.volumes(home));
-            disks.find(|it| it.0.serial == serial).map(|it| it.1)
+            machine
+                .volumes(home)
+                .into_iter()
+                .find(|it| it.serial == serial)
         };
         let keeps = |serial| volume(self, serial) == volume(wanted, serial);
-        let are_containers = [self, wanted].iter().all(|it| it.state.is_container(it.id));
+        let are_containers = [self, wanted].iter().all(|it| it.definition.is_container());
         (are_containers && keeps(DATA_SERIAL)).then(|| match keeps(IMAGE_SERIAL) {
             true => ContainerDifference::Settings,
             false => ContainerDifference::Image,
@@ -208,23 +208,24 @@ impl<'a> Machine<'a> {
 
     /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.
     fn macs(&self) -> Vec<String> {
-        let all = [&self.spec.mac].into_iter().chain(&self.device_spec.cards);
         let text = |mac| match self.state.is_template(self.id) {
             true => String::new(),
-            false => written(mac),
+            false => written(&mac),
         };
-        all.filter(|it| **it != [0; 6]).map(text).collect()
+        self.definition.macs().map(text).collect()
     }
 
     fn address(&self, nic: usize) -> String {
-        self.state
-            .nic_address(self.id, nic)
-            .map_or("none".into(), address_text)
+        let address = self
+            .definition
+            .nics
+            .get(nic)
+            .and_then(|it| it.address.as_ref());
+        address.map_or("none".into(), address_text)
     }
 
     /// Its volumes, normalised for comparison.
     fn volumes(&self, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
-        let all = self.state.volumes.iter().flatten();
         let comparable = |it: &Volume| Volume {
             guest: GuestId(0),
             // A local volume stays where it has moved to. The boards of a replicated one were settled when it was
@@ -234,31 +235,27 @@ impl<'a> Machine<'a> {
                 VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
             },
             // The plan names a seed separately.
-            image: if is_seed(self.state, it) {
+            image: if is_seed(self.definition, it) {
                 NO_IMAGE
             } else {
                 it.image
             },
+            // These change without a restart.
+            options: VolumeOptions::default(),
             ..it.clone()
         };
-        all.filter(|it| it.guest == self.id)
-            .map(comparable)
-            .collect()
+        self.definition.volumes.iter().map(comparable).collect()
     }
 }
 
 /// How a guest will differ at its next start.
 pub fn pending_changes(state: &FullClusterState, guest: GuestId) -> Vec<String> {
-    let differences = |next| {
-        let [old, new] = [guest, next].map(|it| devices_of(state, it));
-        let (present, next) = (
-            Machine::of(state, guest, &old)?,
-            Machine::of(state, next, &new)?,
-        );
-        Some(present.device_differences(&next, &|board| state.current_home(guest, board)))
+    let differences = |present: Machine<'_>| {
+        Some(present.device_differences(&present.pending()?, &|board| {
+            state.current_home(guest, board)
+        }))
     };
-    state
-        .successor(guest)
+    Machine::of(state, guest)
         .and_then(differences)
         .unwrap_or_default()
 }
@@ -270,19 +267,12 @@ pub fn configured_options(
     goal: &FullClusterState,
     slot: GuestId,
 ) -> Option<VolumeOptionList> {
-    let configured = |volume: &Volume| match goal.volumes_of(slot).find(|it| it.name == volume.name)
-    {
-        Some(same) => options_of(goal, same),
-        None => options_of(now, volume),
+    let configured = |volume: &Volume| {
+        let same = goal.volumes_of(slot).find(|it| it.name == volume.name);
+        same.unwrap_or(volume).options.clone()
     };
-    let differs = now
-        .volumes_of(guest)
-        .any(|it| configured(it) != options_of(now, it));
+    let differs = now.volumes_of(guest).any(|it| configured(it) != it.options);
     differs.then(|| now.volumes_of(guest).map(configured).collect())
-}
-
-fn options_of(state: &FullClusterState, volume: &Volume) -> VolumeOptions {
-    state.volume_options(volume).cloned().unwrap_or_default()
 }
 
 /// The guests of `now` that the guest called `name` in `goal` starts after.
@@ -300,7 +290,7 @@ pub fn configured_dependencies(
         let why = format!("it starts after {other}, which the cluster does not have");
         Ok(find_guest(now, other).ok_or(Code::NotFound.error(why))?.0)
     };
-    others.map(|it| find(&it.spec.name)).collect()
+    others.map(|it| find(&it.name)).collect()
 }
 
 /// How two replication policies differ.

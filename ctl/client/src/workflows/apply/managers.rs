@@ -73,7 +73,7 @@ pub fn unmanaged(now: &FullClusterState, plan: &pack::Plan) -> Vec<Unmanaged> {
         }
     };
     for (id, _, guest) in now.guests().filter(|it| is_independent(now, it.0)) {
-        let (name, guests) = (&guest.spec.name, plan.guests.iter());
+        let (name, guests) = (&guest.name, plan.guests.iter());
         let mut names = guests.flat_map(|it| it.former.iter().chain([&it.guest.name]));
         let is_named = names.any(|it| it.as_str() == *name);
         list(ObjectKind::Guest, name, now.manager(id), is_named);

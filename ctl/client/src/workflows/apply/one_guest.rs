@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::state::types::{GuestSpec, Image, Manager, Operation};
+use cluster_proto::state::types::{Image, Manager, NewGuest, Operation};
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
@@ -17,16 +17,15 @@ use super::report;
 use super::runner::{Executor, RESUMABLE};
 use super::step::{Change, ObjectKind, Step};
 use super::types::{ApplyRequest, PlannedChange};
-use crate::cluster::connection::successor_name;
 use crate::cluster::submit::rehearse;
-use crate::operations::replicas::{board_names, names_of};
+use crate::operations::replicas::{board_names, names_in, names_of};
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
     Provision, Scope, create_missing, place_replicas, survey,
 };
 use crate::plan::executor::{refusal, refuse_if_cancelled};
 use crate::workflows::create::begun::BegunVolumes;
-use crate::workflows::create::entry::view_without_leftover;
+use crate::workflows::create::entry::rehearse_guest;
 use crate::workflows::create::images::upload_images;
 use crate::{Client, ClusterView, Code, Loss, Result, WithCode as _};
 
@@ -51,7 +50,7 @@ impl GuestChanges {
         let view = client.view()?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         refuse_exchange(&view, &wanted)?;
-        let changes = guest_changes(client, &view, &plan, &wanted, MANAGER)?;
+        let changes = guest_changes(&view, &plan, &wanted, MANAGER);
         let configured = configured(&view, &plan, &wanted, MANAGER);
         let volumes = match configured.is_empty() {
             true => Provision::default(),
@@ -92,8 +91,17 @@ impl GuestChanges {
         let manager = view.state.manager(guest);
         let mut wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         keep_dependencies(&view.state, guest, &mut wanted)?;
-        let mut changes = guest_changes(client, view, &plan, &wanted, manager)?;
-        changes.retain(|it| restart || !matches!(it.step, Step::Replace { by: Some(_), .. }));
+        let mut changes = guest_changes(view, &plan, &wanted, manager);
+        changes.retain(|it| {
+            restart
+                || !matches!(
+                    it.step,
+                    Step::Replace {
+                        is_pending: true,
+                        ..
+                    }
+                )
+        });
         let volumes = further_volumes(client, view, &plan, &wanted, guest)?;
         let changes = rehearsed(view, &plan, &wanted, changes, restart)?;
         check_capacity(view, &wanted, &changes, &volumes.placements, restart)?;
@@ -133,23 +141,12 @@ impl GuestChanges {
 
     /// Makes the changes of an edit. If that fails, it removes the volumes that it has created for nothing.
     pub fn run_edit(mut self, client: &mut Client) -> Result<()> {
-        let name = String::from_iter(self.plan.guests.iter().map(|it| it.guest.name.as_str()));
         let mut begun = BegunVolumes::default();
         let created = begun.create(client, std::mem::take(&mut self.volumes.new));
         let changed = created
             .and_then(|()| self.provide_images(client))
-            .and_then(|()| match self.restart {
-                true => self.run(client),
-                // The rest takes a moment, and what is pending would be lost in the middle of it.
-                false => client.uncancellable(|client| self.run(client)),
-            });
+            .and_then(|()| self.run(client));
         changed.map_err(|error| {
-            if let Err(why) = client.uncancellable(|client| view_without_leftover(client, &name)) {
-                client.note(format!(
-                    "a hidden guest {} may be left: {why}",
-                    successor_name(&name)
-                ));
-            }
             begun.remove_unused(client);
             error.map_message(|why| {
                 why.replace(RESUMABLE, "`hearth guest show` says what was changed")
@@ -157,13 +154,13 @@ impl GuestChanges {
         })
     }
 
-    /// Uploads the guest's new images, and has the boards keep its others for a moment. One that only its successor has
-    /// would otherwise be dropped while that is replaced, and this machine has no file of it.
+    /// Uploads the guest's new images, and has the boards keep its others for a moment. This machine has no file of
+    /// those, and boards drop one that no guest has.
     fn provide_images(&self, client: &mut Client) -> Result<()> {
         let view = client.view()?;
         let new = Vec::from_iter(self.plan.images.iter().filter(|it| !it.is_held()));
         if let Some(guest) = self.wanted.guest(ONLY_GUEST).filter(|_| !new.is_empty()) {
-            upload_images(client, &view, &guest.spec, &new)?;
+            upload_images(client, &view, guest.into(), &new)?;
         }
         let is_needed = |it: &&Image| self.wanted.names_image(&it.digest);
         for image in view.state.images.iter().filter(is_needed) {
@@ -206,17 +203,16 @@ impl GuestChanges {
 
 /// The differences that concern the guest of `plan`.
 fn guest_changes(
-    client: &mut Client,
     view: &ClusterView,
     plan: &pack::Plan,
     wanted: &FullClusterState,
     manager: Manager,
-) -> Result<Vec<Change>> {
-    let mut changes = compare(client, view, plan, wanted, manager)?;
+) -> Vec<Change> {
+    let mut changes = compare(view, plan, wanted, manager);
     changes.retain(|it| {
         it.step.kind() == ObjectKind::Guest && !matches!(it.step, Step::Delete { .. })
     });
-    Ok(changes)
+    changes
 }
 
 /// Adds the guests that `guest` starts after to `wanted`. Only their names count, since its plan does not have them.
@@ -231,8 +227,10 @@ fn keep_dependencies(
         .iter()
         .filter_map(|it| now.guest(it))
     {
-        let spec = GuestSpec::new(other.spec.name.clone(), other.spec.memory_mib);
-        after = after | GuestSet::of(GuestId(rehearse(wanted, Operation::CreateGuest { spec })?));
+        after.set(
+            rehearse_guest(wanted, NewGuest::new(other.name.clone(), 1))?,
+            true,
+        );
     }
     if !after.is_empty() {
         let guest = ONLY_GUEST;
@@ -241,7 +239,7 @@ fn keep_dependencies(
     Ok(())
 }
 
-/// What it takes to give `guest` the volumes that neither it nor its successor has. Its others are left as they are,
+/// What it takes to give `guest` the volumes that it neither has nor is about to get. Its others are left as they are,
 /// except that a container's data volume can grow.
 fn further_volumes(
     client: &mut Client,
@@ -251,10 +249,7 @@ fn further_volumes(
     guest: GuestId,
 ) -> Result<Provision> {
     let state = &view.state;
-    let (present, pending) = (
-        names_of(state, guest),
-        state.successor(guest).map(|it| names_of(state, it)),
-    );
+    let (present, pending) = (names_of(state, guest), state.pending(guest).map(names_in));
     let is_present = |name: &str| present.iter().any(|it| it.as_str() == name);
     let is_new =
         |name: &str| !is_present(name) && !pending.iter().flatten().any(|it| it.as_str() == name);
@@ -303,7 +298,7 @@ fn further_volumes(
 /// that has forgotten `volume`, and the guest would restart on empty storage.
 fn refuse_exchange(view: &ClusterView, wanted: &FullClusterState) -> Result<()> {
     for (slot, _, guest) in wanted.guests() {
-        let name = guest.spec.name.as_str();
+        let name = guest.name.as_str();
         let present = view.guest_named(name);
         let old = present.map_or(Vec::new(), |it| names_of(&view.state, it));
         let new = names_of(wanted, slot);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Manager, Operation, Wanted};
 use hearth_common::source::Source;
@@ -88,7 +87,7 @@ impl<'a> Prepared<'a> {
             None => adopt_present_boards(&mut view, (&plan, &wanted), &unbound),
             Some(_) => Vec::new(),
         };
-        let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
+        let mut changes = compare(&view, &plan, &wanted, Manager::File);
         let is_spared =
             |it: &mut Change| matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name);
         let staying = changes
@@ -249,8 +248,9 @@ impl<'a> Prepared<'a> {
     /// True if the configuration, which calls the guest `name`, newly wants it stopped.
     fn stops(&self, guest: GuestId, name: &str) -> bool {
         let present = self.view.state.guest(guest);
-        present.is_some_and(|it| it.spec.wanted == Wanted::Running)
-            && find_guest(&self.wanted, name).is_some_and(|it| it.1.spec.wanted == Wanted::Stopped)
+        present.is_some_and(|it| it.settings.wanted == Wanted::Running)
+            && find_guest(&self.wanted, name)
+                .is_some_and(|it| it.1.settings.wanted == Wanted::Stopped)
     }
 
     /// Writes the lock, and makes the changes.
@@ -408,7 +408,7 @@ pub(super) fn configured(
 /// Drops the changes that do not follow from replacing `board`, and notes that they are left.
 fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>) -> Provision {
     let name = view.board_name(board);
-    let allowed = |id: GuestId| view.state.guest(id).map(|it| it.spec.allowed);
+    let allowed = |id: GuestId| view.state.guest(id).map(|it| it.settings.allowed);
     let unrelated = found.extract_if(.., |change| match change.step {
         Step::Admit { .. } | Step::Dismiss { .. } => change.name != name,
         Step::Revise { guest } => !allowed(guest).is_some_and(|it| it.has(board)),
@@ -423,31 +423,19 @@ fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>)
 
 /// Lists the differences between the cluster and `plan`, whose initial state is `wanted`.
 pub(super) fn compare(
-    client: &mut Client,
     view: &ClusterView,
     plan: &pack::Plan,
     wanted: &FullClusterState,
     manager: Manager,
-) -> Result<Vec<Change>> {
-    let guests = plan.guests.iter().map(|planned| {
-        let former = planned.former.as_ref().map(ToString::to_string);
-        (former, device_spec_of(&planned.guest))
-    });
+) -> Vec<Change> {
+    let former_names = plan
+        .guests
+        .iter()
+        .map(|it| it.former.as_ref().map(ToString::to_string));
     let goal = Goal {
         state: wanted,
-        guests: guests.collect(),
+        former_names: former_names.collect(),
         manager,
     };
-    let mut device_specs = std::collections::HashMap::new();
-    let names = plan.guests.iter();
-    let names = names.flat_map(|it| it.former.iter().chain([&it.guest.name]));
-    let named = names.filter_map(|name| find_guest(&view.state, name.as_str()));
-    for (guest, _) in named.filter(|it| view.state.device_spec(it.0).is_none()) {
-        if let Some(device_spec) = client.device_spec(view.source, guest)? {
-            device_specs.insert(guest, device_spec);
-        }
-    }
-    Ok(changes(&view.state, &goal, &|guest| {
-        device_specs.get(&guest).cloned()
-    }))
+    changes(&view.state, &goal)
 }

@@ -4,18 +4,19 @@
 use cluster_proto::ids::{GroupId, GuestId};
 use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
-use cluster_proto::state::types::{Backends, Operation, Phase, Protection, Wanted};
+use cluster_proto::state::types::{
+    Backends, Draft, GuestChange, NewGuest, Operation, Phase, Protection, Revision, Wanted,
+};
 use hearth_pack as pack;
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
 
 use super::machine::configured_dependencies;
 use super::step::{Change, Step, not_configured};
 use super::{groups, services};
-use crate::cluster::connection::successor_name;
 use crate::cluster::standalone::find_guest;
-use crate::cluster::submit::rehearse;
+use crate::cluster::submit::{rehearse, rehearse_draft};
 use crate::plan::executor::refusal;
-use crate::workflows::create::entry::{Purpose, check_addresses, check_name, rehearse_guest};
+use crate::workflows::create::entry::{GuestEntry, check_addresses, check_name, rehearse_guest};
 use crate::{ClusterView, Code, Error, Result, WithCode as _};
 
 /// The changes in an order that works.
@@ -81,7 +82,8 @@ impl Rehearsal<'_> {
             Step::Create => {
                 configured_dependencies(&self.state, self.wanted, name)?;
                 check_name(&self.state, name).code(Code::AlreadyExists)?;
-                self.create(name, Purpose::Stopped).map(drop)
+                let new = self.without_disks(name)?;
+                rehearse_guest(&mut self.state, new).map(drop)
             }
             Step::Revise { guest } => {
                 let after = configured_dependencies(&self.state, self.wanted, name)?;
@@ -92,12 +94,17 @@ impl Rehearsal<'_> {
                     check_name(&self.state, name).code(Code::AlreadyExists)?;
                 }
                 if let Some(guest) = &mut self.state.guests[guest.at()].guest {
-                    guest.spec.name = name.as_str().try_into().unwrap_or_default();
+                    guest.name = name.as_str().try_into().unwrap_or_default();
                 }
                 Ok(())
             }
-            Step::Replace { guest, .. } => self.replace(guest, name),
-            Step::DropPending { by: guest, .. } | Step::Delete { guest } => self.delete(guest),
+            Step::Replace {
+                guest, expected, ..
+            } => self.replace(guest, expected, name),
+            Step::DropPending { guest, expected } => {
+                self.submit(Operation::DiscardChange { guest, expected })
+            }
+            Step::Delete { guest } => self.delete(guest),
             Step::SetGroup {
                 group,
                 new_template,
@@ -148,27 +155,33 @@ impl Rehearsal<'_> {
         Ok(files)
     }
 
-    fn create(&mut self, name: &str, purpose: Purpose) -> Result<GuestId> {
+    /// A guest of the configuration, whose addresses are free. Disks and protection depend on the boards' disks, which
+    /// other checks cover.
+    fn without_disks(&self, name: &str) -> Result<NewGuest> {
         let mut files = self.files(find_guest(self.wanted, name).map(|it| it.0), name)?;
-        // Disks and protection depend on the boards' disks, which other checks cover.
         files.guest.disks.clear();
         files.guest.protect = Protection::None;
         check_addresses(&AddressMap::of(&[], &self.state), &files.guest).map_err(address_taken)?;
-        rehearse_guest(&mut self.state, &files, purpose)
+        GuestEntry::of(&files).build_stopped()
     }
 
-    fn replace(&mut self, guest: GuestId, name: &str) -> Result<()> {
-        // An interrupted run may have left a successor that the guest does not know of.
-        let leftover = (self.state.guests()).find(|it| it.2.spec.name == *successor_name(name));
-        if let Some(guest) = self.state.successor(guest).or(leftover.map(|it| it.0)) {
-            self.submit(Operation::DeleteGuest { guest })?;
-        }
-        let by = self.create(name, Purpose::Successor(guest))?;
+    fn replace(&mut self, guest: GuestId, expected: Revision, name: &str) -> Result<()> {
+        let NewGuest {
+            replicas,
+            definition,
+            ..
+        } = self.without_disks(name)?;
         if self.restart {
             self.stop(guest);
         }
-        let now = false;
-        self.submit(Operation::Replace { guest, by, now })
+        let change = GuestChange {
+            guest,
+            expected,
+            replicas,
+            provided_on: None,
+            definition,
+        };
+        rehearse_draft(&mut self.state, &Draft::Change { change }).map(drop)
     }
 
     fn check_address(&self, claim: &Claim) -> Result<()> {
@@ -188,10 +201,19 @@ impl Rehearsal<'_> {
                 "a cluster has at most {GROUPS} groups, and `hearth group` lists them"
             )));
         }
-        let template =
-            new_template.then(|| rehearse_guest(&mut self.state, &files, Purpose::Template));
-        let template = template.transpose()?;
-        self.submit(groups::operation(&wanted.spec, group, template)?)
+        if !new_template {
+            return self.submit(groups::update(&wanted.spec, group)?);
+        }
+        let (spec, template) = (wanted.spec.clone(), GuestEntry::of(&files).build()?);
+        rehearse_draft(
+            &mut self.state,
+            &Draft::Group {
+                group,
+                spec,
+                template,
+            },
+        )
+        .map(drop)
     }
 
     fn delete_group(&mut self, group: GroupId) -> Result<()> {

@@ -127,13 +127,13 @@ pub fn manual_steps(found: &[Change], configuration: &Path, restart: bool) -> Ve
 /// The guests that run on a board that is no longer allowed. They stay there until they are migrated or fail over.
 pub fn misplaced(view: &ClusterView) -> Vec<String> {
     let is_misplaced = |guest: &Guest| {
-        let allowed = guest.spec.allowed;
+        let allowed = guest.settings.allowed;
         guest.phase == Phase::Running && !allowed.is_empty() && !allowed.has(guest.owner)
     };
     let guests = view.state.guests().map(|it| it.2);
     let line = |guest: &Guest| {
-        let (name, board) = (&guest.spec.name, view.board_name(guest.owner));
-        let allowed = guest.spec.allowed;
+        let (name, board) = (&guest.name, view.board_name(guest.owner));
+        let allowed = guest.settings.allowed;
         let advice = match allowed.iter().any(|it| view.state.tenure(it).0 != 0) {
             true => format!("`hearth migrate {name}`"),
             false => format!(
@@ -158,10 +158,10 @@ mod tests {
     fn a_guest_that_runs_where_it_may_not_is_named() {
         let mut scene = Scene::new();
         let mut allow = |boards| {
-            let guest = scene.0.state.guests[WEB.at()].guest.as_mut();
+            let guest = scene.0.state.guest_mut(WEB);
             let guest = guest.expect("it is there");
             (guest.phase, guest.owner) = (Phase::Running, ALPHA);
-            guest.spec.allowed = boards;
+            guest.settings.allowed = boards;
             misplaced(&scene.0)
         };
         assert!(allow(BoardSet(0)).is_empty());

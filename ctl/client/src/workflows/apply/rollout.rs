@@ -1,16 +1,15 @@
 //! The steps for groups and services, and the waits that keep services up while their back ends change.
 
 use cluster_proto::ids::{GroupId, GuestId, ServiceId};
-use cluster_proto::state::types::{Group, Operation};
+use cluster_proto::state::types::{Draft, Group, Operation};
 use hearth_pack::FullClusterState;
 
 use super::runner::{Executor, unfinished};
 use super::step::{Step, not_configured};
 use super::{groups, services};
-use crate::cluster::submit::submit;
+use crate::cluster::submit::{commit, submit};
 use crate::operations::groups::follow_roll;
 use crate::operations::services::Recheck;
-use crate::workflows::create::entry::Purpose;
 use crate::{Code, Result, Waited};
 
 impl Executor<'_> {
@@ -21,14 +20,19 @@ impl Executor<'_> {
         new_template: bool,
     ) -> Result<()> {
         let wanted = groups::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
-        let template = new_template.then(|| self.create(wanted.template, Purpose::Template));
-        let template = template.transpose()?;
-        let done = self.submit(groups::operation(&wanted.spec, group, template)?);
-        if let (Err(_), Some(guest)) = (&done, template) {
-            // If this fails, too, the next `apply` removes it.
-            let _ = self.submit(Operation::DeleteGuest { guest });
+        if !new_template {
+            return self.submit(groups::update(&wanted.spec, group)?);
         }
-        done
+        let (spec, template) = (wanted.spec.clone(), self.provide(wanted.template, None)?);
+        commit(
+            self.client,
+            &Draft::Group {
+                group,
+                spec,
+                template,
+            },
+        )
+        .map(drop)
     }
 
     pub(super) fn roll(&mut self, name: &str, group: GroupId) -> Result<()> {

@@ -3,9 +3,10 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{
-    GuestSpec, Manager, Operation, Phase, PowerOffAction, ReplicaRules, Wanted,
+    Draft, GuestChange, Manager, NewGuest, Operation, Phase, PowerOffAction, ReplicaRules,
+    Revision, Wanted,
 };
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
@@ -13,19 +14,19 @@ use hearth_pack::FullClusterState;
 use super::machine::{configured_dependencies, configured_options};
 use super::step::{Change, Step, not_configured};
 use super::{images, starting};
-use crate::cluster::connection::successor_name;
 use crate::cluster::standalone::find_guest;
-use crate::cluster::submit::submit;
+use crate::cluster::submit::{commit, submit};
 use crate::cluster::wait::wait_for;
 use crate::operations::boards::drain::shutdown_blockers;
 use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
 use crate::operations::volumes::provision::{
-    ChosenBoards, Growth, Provision, grow_to_size, record_provided, replace_overwritten,
+    ChosenBoards, Growth, Provision, grow_to_size, provided_boards, record_provided,
+    replace_overwritten,
 };
 use crate::operations::volumes::relocate::NewReplica;
-use crate::workflows::create::entry::{GuestEntry, Purpose};
+use crate::workflows::create::entry::{GuestEntry, create_guest};
 use crate::workflows::create::images::upload_images;
 use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
 
@@ -85,11 +86,7 @@ impl Executor<'_> {
             }),
             Step::Dismiss { board } => self.dismiss(board, name),
             Step::Upload { digest } => images::upload(self.client, self.plan, &digest),
-            Step::Create => {
-                let guest = self.create(self.configured_slot(name)?, Purpose::Stopped)?;
-                // This records the configured desired state, which starts the guest.
-                self.revise_spec(guest, name)
-            }
+            Step::Create => self.create(name),
             Step::Revise { guest } => self.revise(guest, name),
             Step::Protect { guest, wanted } => self.submit(Operation::Protect { guest, wanted }),
             Step::SetRules { guest, rules } => self.set_rules(guest, rules),
@@ -102,8 +99,14 @@ impl Executor<'_> {
             Step::SetRejoinGrace { grace_ms } => {
                 self.submit(Operation::SetRejoinGrace { grace_ms })
             }
-            Step::Replace { guest, by } => self.replace(guest, by, name),
-            Step::DropPending { by, .. } => self.submit(Operation::DeleteGuest { guest: by }),
+            Step::Replace {
+                guest,
+                expected,
+                is_pending,
+            } => self.replace(guest, (!is_pending).then_some(expected), name),
+            Step::DropPending { guest, expected } => {
+                self.submit(Operation::DiscardChange { guest, expected })
+            }
             Step::Delete { guest } => self.delete(guest, name),
             Step::SetGroup {
                 group,
@@ -154,18 +157,19 @@ impl Executor<'_> {
         found.ok_or_else(|| not_configured(name))
     }
 
-    /// Creates the guest or template at that position of the configuration.
-    pub(super) fn create(&mut self, slot: GuestId, purpose: Purpose) -> Result<GuestId> {
-        self.create_on(slot, purpose, None)
+    fn create(&mut self, name: &str) -> Result<()> {
+        let mut new = self.provide(self.configured_slot(name)?, None)?;
+        new.after = configured_dependencies(&self.client.view()?.state, self.wanted, name)?;
+        create_guest(self.client, new).map(drop)
     }
 
-    /// Unless this run has chosen boards for its volumes, it gets those of the change that was `pending`.
-    fn create_on(
+    /// Uploads the images of the guest or template at that position of the configuration, and returns it. Unless this
+    /// run has chosen boards for its volumes, it gets those of the change that was `pending`.
+    pub(super) fn provide(
         &mut self,
         slot: GuestId,
-        purpose: Purpose,
         pending: Option<ChosenBoards>,
-    ) -> Result<GuestId> {
+    ) -> Result<NewGuest> {
         let files = self.plan.files(slot.at());
         let files = files
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
@@ -181,12 +185,9 @@ impl Executor<'_> {
             policy: self.wanted.guest_policy(slot).clone(),
             ..GuestEntry::of(&files)
         };
-        upload_images(self.client, &view, &entry.spec()?, &files.all())?;
-        let guest = entry.submit(&mut |it| submit(self.client, it), purpose)?;
-        if files.container().is_some() {
-            stopping::record_timeouts(self.client, GuestSet::of(guest));
-        }
-        Ok(guest)
+        let new = entry.build()?;
+        upload_images(self.client, &view, (&new).into(), &files.all())?;
+        Ok(new)
     }
 
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
@@ -220,81 +221,68 @@ impl Executor<'_> {
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
         let slot = self.configured_slot(name)?;
         let now = self.client.view()?.state;
-        let (set, manager) = (self.wanted.prefer_apart(slot), self.manager);
-        if now.prefer_apart(guest) != set {
-            submit(self.client, Operation::PreferApart { guest, set })?;
-        }
+        let manager = self.manager;
         if now.manager(guest) != manager {
             submit(self.client, Operation::SetManager { guest, manager })?;
         }
         let action = self.wanted.machine_options(slot).on_poweroff;
-        // A pending successor would bring the old action back.
-        for guest in [guest].into_iter().chain(now.successor(guest)) {
-            if now.machine_options(guest).on_poweroff != action {
-                submit(self.client, Operation::SetPowerOffAction { guest, action })?;
-            }
+        if now
+            .definitions_of(guest)
+            .any(|it| it.machine.on_poweroff != action)
+        {
+            submit(self.client, Operation::SetPowerOffAction { guest, action })?;
         }
         if let Some(options) = configured_options(&now, guest, self.wanted, slot) {
             submit(self.client, Operation::SetVolumeOptions { guest, options })?;
         }
         // Recording the new desired state would pull the plug.
-        let wants = |state: &FullClusterState, id| state.guest(id).map(|it| it.spec.wanted);
-        let stops = (wants(&now, guest), wants(self.wanted, slot))
-            == (Some(Wanted::Running), Some(Wanted::Stopped));
-        if stops {
+        if self.is_to_stop(&now, guest, slot) {
             self.stop(guest, name)?;
         }
-        self.revise_spec(guest, name)
+        self.revise_settings(guest, name)
+    }
+
+    /// True if the configuration of the guest, which is in `slot` there, changes from running to stopped.
+    fn is_to_stop(&self, now: &FullClusterState, guest: GuestId, slot: GuestId) -> bool {
+        let wants = |state: &FullClusterState, id| state.guest(id).map(|it| it.settings.wanted);
+        (wants(now, guest), wants(self.wanted, slot))
+            == (Some(Wanted::Running), Some(Wanted::Stopped))
     }
 
     /// Sets a guest's dependencies, name, placement rules and desired state as configured.
-    fn revise_spec(&mut self, guest: GuestId, name: &str) -> Result<()> {
+    fn revise_settings(&mut self, guest: GuestId, name: &str) -> Result<()> {
         let now = self.client.view()?.state;
         let after = configured_dependencies(&now, self.wanted, name)?;
         if now.dependencies(guest) != after {
             submit(self.client, Operation::StartAfter { guest, after })?;
         }
-        let (slot, configured) =
-            find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
-        let stay = self.wanted.is_to_stay(slot);
-        self.submit(Operation::revise(guest, configured.spec.clone(), stay))?;
-        // A pending successor would bring the old placement back, and has to follow a new name.
-        let Some(successor) = now.successor(guest) else {
-            return Ok(());
-        };
-        let spec = GuestSpec {
-            name: successor_name(name).as_str().try_into().unwrap_or_default(),
-            wanted: Wanted::Stopped,
-            ..configured.spec.clone()
-        };
-        self.submit(Operation::revise(successor, spec, stay))
+        let (_, configured) = find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        self.submit(Operation::Revise {
+            guest,
+            name: configured.name.clone(),
+            settings: configured.settings,
+        })
     }
 
-    fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {
-        if let Some(by) = by {
-            // This run may have created its volumes again, because the boards that had them are gone.
-            record_provided(self.client, (guest, by), &self.volumes.created_on)?;
-        }
-        let by = match by {
-            Some(_) if !self.restart => return Ok(()),
-            Some(by) => by,
-            None => self.successor(guest, name)?,
-        };
+    /// Gives a guest at the `expected` revision its configured definition. Without one, that is pending already.
+    fn replace(&mut self, guest: GuestId, expected: Option<Revision>, name: &str) -> Result<()> {
+        let change = expected
+            .map(|it| self.change(guest, it, name))
+            .transpose()?;
         let served = self.served_by(guest)?;
         self.check_cancelled()?;
-        // The successor takes the guest's place whenever that has stopped.
-        submit(
-            self.client,
-            Operation::Replace {
-                guest,
-                by,
-                now: false,
-            },
-        )?;
+        match change {
+            Some(change) => commit(self.client, &Draft::Change { change }).map(drop)?,
+            // This run may have created its volumes again, because the boards that had them are gone.
+            None => record_provided(self.client, guest, &self.volumes.created_on)?,
+        }
         if !self.restart {
             return Ok(());
         }
         let view = self.client.view()?;
+        if self.is_to_stop(&view.state, guest, self.configured_slot(name)?) {
+            return Ok(());
+        }
         // A guest that an operator is shutting down must not come back.
         let then = view
             .state
@@ -302,7 +290,7 @@ impl Executor<'_> {
             .map_or(PowerOffAction::Restart, |it| it.then);
         let phase = view.state.guest(guest).map(|it| it.phase);
         let stop = matches!(phase, Some(Phase::Starting | Phase::Running))
-            && view.state.successor(guest).is_some();
+            && view.state.pending(guest).is_some();
         let stop = stop
             .then(|| Stop::begin(self.client, guest, then))
             .transpose()?;
@@ -315,28 +303,29 @@ impl Executor<'_> {
         self.wait_healthy(guest, &served)
     }
 
-    /// Creates a guest's successor from the configuration, after removing any that an interrupted run has left.
-    fn successor(&mut self, of: GuestId, name: &str) -> Result<GuestId> {
-        let next = successor_name(name);
-        let view = self.client.view()?;
-        if let Some((guest, ..)) = view.state.guests().find(|it| it.2.spec.name == *next) {
-            submit(self.client, Operation::DeleteGuest { guest })?;
-        }
-        let slot = self.configured_slot(name)?;
+    /// Uploads the images of a guest's configured definition, and returns the change to that.
+    fn change(&mut self, guest: GuestId, expected: Revision, name: &str) -> Result<GuestChange> {
+        let (slot, view) = (self.configured_slot(name)?, self.client.view()?);
         let copies = self.wanted.replicas(slot).map(|it| it.boards.len());
-        let pending = view
-            .state
-            .successor(of)
-            .and_then(|it| view.state.replicas(it));
-        let pending = pending
-            .filter(|it| view.state.replicas(of).is_none() && Some(it.boards.len()) == copies);
+        let pending = view.state.guest(guest).and_then(|it| it.pending?.replicas);
+        let pending = pending.filter(|it| Some(it.boards.len()) == copies);
         let pending = pending.map(|it| ChosenBoards {
             home: it.first,
             all: it.boards,
         });
-        let successor = self.create_on(slot, Purpose::Successor(of), pending)?;
-        record_provided(self.client, (of, successor), &self.volumes.created_on)?;
-        Ok(successor)
+        let NewGuest {
+            replicas,
+            definition,
+            ..
+        } = self.provide(slot, pending)?;
+        let created_on = &self.volumes.created_on;
+        Ok(GuestChange {
+            guest,
+            expected,
+            replicas,
+            provided_on: provided_boards(self.client, &view, (guest, &definition), created_on)?,
+            definition,
+        })
     }
 
     /// Grows a volume. A guest that is stopped for that is started again even if growing fails or is interrupted.
@@ -398,10 +387,17 @@ impl Executor<'_> {
         };
         let state = self.client.view()?.state;
         let only_there = BoardSet::of(board);
-        for (id, _, guest) in state.guests().filter(|it| it.2.spec.allowed == only_there) {
-            let mut spec = guest.spec.clone();
-            spec.allowed.set(replacement, true);
-            self.submit(Operation::revise(id, spec, state.is_to_stay(id)))?;
+        for (id, _, guest) in state
+            .guests()
+            .filter(|it| it.2.settings.allowed == only_there)
+        {
+            let (name, mut settings) = (guest.name.clone(), guest.settings);
+            settings.allowed.set(replacement, true);
+            self.submit(Operation::Revise {
+                guest: id,
+                name,
+                settings,
+            })?;
         }
         Ok(())
     }

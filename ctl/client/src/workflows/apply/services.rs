@@ -92,8 +92,8 @@ fn backends(state: &FullClusterState, spec: &ServiceSpec, kept: &KeptGuests) -> 
             let names = guests.map(|(id, _, it)| match kept.get(&id) {
                 Some(name) => name.clone(),
                 // A new guest may take its name.
-                None if state.group_of(id).is_some() => format!("member {}", it.spec.name),
-                None => it.spec.name.to_string(),
+                None if state.group_of(id).is_some() => format!("member {}", it.name),
+                None => it.name.to_string(),
             });
             Vec::from_iter(names.collect::<BTreeSet<_>>()).join(", ")
         }
@@ -106,7 +106,7 @@ pub fn operation(now: &FullClusterState, goal: &FullClusterState, name: &str) ->
     match &mut spec.backends {
         Backends::Group { group } => *group = now.group_named(&goal.group(*group)?.spec.name)?,
         Backends::Guests { guests } => {
-            let present = |id| Some(find_guest(now, &goal.guest(id)?.spec.name)?.0);
+            let present = |id| Some(find_guest(now, &goal.guest(id)?.name)?.0);
             *guests = guests.iter().map(present).collect::<Option<_>>()?;
         }
     }

@@ -82,7 +82,7 @@ enum State {
 fn state(view: &ClusterView, id: GuestId) -> Option<State> {
     let state = &view.state;
     let guest = state.guest(id)?;
-    let waits = state.successor(id).is_some();
+    let waits = state.pending(id).is_some();
     if !waits && (guest.wanted == Wanted::Stopped || guest.phase == Phase::Running) {
         return None;
     }
@@ -190,14 +190,16 @@ mod tests {
         let held = BoardSet(ALPHA.bit());
         let image = Image { digest, size, held };
         scene.0.state.images.push(image.clone()).expect("room");
-        let web = scene.0.state.guests[WEB.at()].guest.as_mut();
+        let web = scene.0.state.guest_mut(WEB);
         let web = web.expect("it is there");
-        (web.spec.kernel, web.phase, web.owner) = (digest, Phase::Starting, BETA);
+        (web.phase, web.owner) = (Phase::Starting, BETA);
+        scene.definition().kernel = digest;
         assert_eq!(state(&scene.0, WEB), Some(State::Fetching(image)));
         scene.0.leader = Some(ALPHA);
-        let web = scene.0.state.guests[WEB.at()].guest.as_mut();
+        let web = scene.0.state.guest_mut(WEB);
         let web = web.expect("it is there");
-        (web.phase, web.spec.memory_mib) = (Phase::Unowned, 5_000);
+        web.phase = Phase::Unowned;
+        scene.definition().memory_mib = 5_000;
         let Some(State::Unplaceable(why)) = state(&scene.0, WEB) else {
             panic!("{:?}", state(&scene.0, WEB));
         };

@@ -1,7 +1,7 @@
 //! The steps that applying a configuration consists of.
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId, ServiceId};
-use cluster_proto::state::types::{Digest, GuestPolicy, Protection, ReplicaRules};
+use cluster_proto::state::types::{Digest, GuestPolicy, Protection, ReplicaRules, Revision};
 
 use crate::base::ids::identifiers;
 use crate::{Code, Error};
@@ -31,15 +31,16 @@ pub enum Step {
     },
     /// The cluster's rejoin grace changes.
     SetRejoinGrace { grace_ms: u32 },
-    /// A change that needs a restart. It is recorded as a second guest, the successor, which takes over at the next
-    /// start.
+    /// A change that needs a restart. It is pending until the guest's next start.
     Replace {
         guest: GuestId,
-        /// The successor, if a matching one is already pending.
-        by: Option<GuestId>,
+        /// The revision that was compared with the configuration.
+        expected: Revision,
+        /// True if this very change is pending already.
+        is_pending: bool,
     },
-    /// A pending successor is no longer wanted.
-    DropPending { guest: GuestId, by: GuestId },
+    /// A pending change is no longer wanted.
+    DropPending { guest: GuestId, expected: Revision },
     /// A guest is no longer configured.
     Delete { guest: GuestId },
     /// A group is configured differently, or is new.

@@ -22,8 +22,8 @@ pub fn replace(
 ) -> Result<Vec<Ipv4Addr>> {
     let on_command_lines = view
         .state
-        .guests()
-        .filter_map(|it| kernel_address(&it.2.spec.command_line));
+        .all_definitions()
+        .filter_map(|it| kernel_address(&it.1.command_line));
     let mut allocator = Allocator {
         guest: guest.name.to_string(),
         view,

@@ -2,11 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
-use cluster_proto::ids::GuestId;
+use cluster_proto::guest_from_state::{ManifestGuest, manifest_guest};
 use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Name};
 use cluster_proto::state::types::{
-    Digest, GuestPolicy, Manager, Operation, Protection, VolumeOptions,
+    Digest, GuestPolicy, Manager, NewGuest, Protection, VolumeOptions,
 };
 use hearth_pack::{Uuid, variables_name};
 use storage::VolumeName;
@@ -15,7 +14,7 @@ use super::{CloneRequest, addresses};
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::provision::ChosenBoards;
 use crate::operations::volumes::volume_name;
-use crate::workflows::create::entry::{GuestEntry, Purpose, check_new_name};
+use crate::workflows::create::entry::{GuestEntry, check_new_name};
 use crate::{Client, Code, Result, WithCode as _};
 
 /// A clone that is not in the cluster state yet.
@@ -40,13 +39,13 @@ impl CloneDefinition {
     ) -> Result<Self> {
         let (view, name) = (&original.view, volume_name(&request.name)?);
         check_new_name(&view.state, name.as_str())?;
-        let GuestDefinition {
+        let ManifestGuest {
             mut guest,
             kernel,
             initrd,
             disks,
             ..
-        } = definition_of(client, original)?;
+        } = definition_of(original)?;
         let volumes = new_identity(&mut guest, &original.volumes, &name)?;
         detach(&mut guest, &name, &original.volumes, &volumes)?;
         let mut images = Vec::new();
@@ -62,7 +61,10 @@ impl CloneDefinition {
                 *image = number(digest);
             }
         }
-        let allowed = view.state.guest(original.guest).map(|it| it.spec.allowed);
+        let allowed = view
+            .state
+            .guest(original.guest)
+            .map(|it| it.settings.allowed);
         // A cluster has at most 16 boards.
         guest.allowed = allowed.map_or(0, |it| it.0 as u16);
         guest.board = original.boards.iter().next().map(|it| BoardNumber(it.0));
@@ -72,7 +74,10 @@ impl CloneDefinition {
             volumes,
             images,
             replica_boards: None,
-            is_single_copy_chosen: view.state.is_single_copy_chosen(original.guest),
+            is_single_copy_chosen: view
+                .state
+                .definition(original.guest)
+                .is_single_copy_chosen(),
             policy: view.state.guest_policy(original.guest).clone(),
         })
     }
@@ -83,8 +88,8 @@ impl CloneDefinition {
         self.replica_boards = Some(boards).filter(|it| it.all.len() > 1);
     }
 
-    /// Adds the clone to a cluster state, as a stopped guest.
-    pub fn submit(&self, submit: &mut dyn FnMut(Operation) -> Result<u16>) -> Result<GuestId> {
+    /// The clone as a stopped guest.
+    pub fn build(&self) -> Result<NewGuest> {
         let options = |disk: &Disk| VolumeOptions {
             is_thin: !matches!(disk.backing, Backing::Ephemeral { .. }),
             is_single_copy_chosen: self.is_single_copy_chosen
@@ -98,24 +103,15 @@ impl CloneDefinition {
             manager: Manager::Command,
             policy: self.policy.clone(),
             volume_options: self.guest.disks.iter().map(options).collect(),
+            stop_timeout_s: 0,
         };
-        entry.submit(submit, Purpose::Stopped)
+        entry.build_stopped()
     }
 }
 
-fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDefinition> {
-    let (id, mut state) = (original.guest, original.view.state.clone());
-    if state.device_spec(id).is_none() {
-        // Only the boards know the devices of a guest that came with their packages.
-        let why = format!(
-            "no board reports the devices of {}: try again",
-            original.name
-        );
-        let devices = client.device_spec(original.view.source, id)?;
-        state.extensions[id.at()].devices =
-            Some(devices.ok_or_else(|| Code::Unreachable.error(why))?);
-    }
-    guest_definition(&state, id).map_err(|why| {
+fn definition_of(original: &GuestVolumes) -> Result<ManifestGuest> {
+    let (id, state) = (original.guest, &original.view.state);
+    manifest_guest(state, id, state.definition(id)).map_err(|why| {
         Code::Conflict.error(format!(
             "{} is not a guest that a board can start ({why:?})",
             original.name

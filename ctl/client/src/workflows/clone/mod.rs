@@ -17,7 +17,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::key_guard::Use;
-use crate::cluster::submit::{rehearse, submit};
+use crate::cluster::submit::submit;
 use crate::operations::containers::definition::settings_of;
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::guests::stopping::record_timeouts;
@@ -26,6 +26,7 @@ use crate::operations::volumes::provision::ChosenBoards;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
 use crate::workflows::create::Created;
+use crate::workflows::create::entry::{create_guest, rehearse_guest};
 use crate::{Client, Code, Result, Wait};
 use definition::CloneDefinition;
 use volumes::VolumeClones;
@@ -103,7 +104,7 @@ impl Request for CloneRequest {
             Some(volumes) => volumes.create(client, &original, self.no_freeze)?,
             None => None,
         };
-        let submitted = definition.submit(&mut |it| submit(client, it));
+        let submitted = definition.build().and_then(|it| create_guest(client, it));
         let guest = submitted.inspect_err(|error| {
             // After a timeout the guest may exist.
             if let Some(volumes) = found.volumes.filter(|_| error.code != Code::Timeout) {
@@ -190,7 +191,7 @@ fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
         });
     }
     let mut state = original.view.state.clone();
-    definition.submit(&mut |it| rehearse(&mut state, it))?;
+    rehearse_guest(&mut state, definition.build()?)?;
     let inherited = match request.start || request.stopped {
         true => None,
         false => inherited_access(client, &original)?,

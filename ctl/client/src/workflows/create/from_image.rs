@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{GuestPolicy, Manager, Operation};
 use hearth_common::source::Source;
 use hearth_pack::container::KnownContainer;
@@ -15,7 +15,7 @@ use toml_edit::Table;
 use super::begun::BegunVolumes;
 use super::configuration::{self, with_guest};
 use super::defaults::Defaults;
-use super::entry::{GuestEntry, Purpose, check_new_name, spec_of};
+use super::entry::{GuestEntry, check_new_name, create_guest};
 use super::image_table::{ImageGuestRequest, TableBuilder};
 use super::images::upload_images;
 use super::{Created, check_guest, volumes_for};
@@ -26,7 +26,6 @@ use crate::cluster::words::listed;
 use crate::operations::containers;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_durable;
-use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::load::{check_known, load_guest};
 use crate::operations::policy::{Policy, default_delay};
 use crate::operations::replicas::board_names;
@@ -257,15 +256,12 @@ impl Prepared {
         })
     }
 
-    /// Creates the volumes and the stopped guest.
+    /// Creates the volumes and the guest, which starts as it would after `apply`.
     fn create(&mut self, client: &mut Client, begun: &mut BegunVolumes) -> Result<GuestId> {
         let (files, path) = (&self.files, client.config().path.clone());
         containers::templates::provide(client, &path, files.container().as_slice(), &self.volumes)?;
         files.keep_boot_images(&path)?;
         begun.create(client, std::mem::take(&mut self.volumes.new))?;
-        let view = client.view()?;
-        upload_images(client, &view, &spec_of(files)?, &files.all())?;
-        refuse_if_cancelled(client)?;
         let placements = &self.volumes.placements;
         let entry = GuestEntry {
             boards: placements.get(files.guest.name.as_str()).copied(),
@@ -273,19 +269,14 @@ impl Prepared {
             policy: self.policy.clone(),
             ..GuestEntry::of(files)
         };
-        client.uncancellable(|client| {
-            let guest = entry.submit(&mut |it| submit(client, it), Purpose::Stopped)?;
-            if files.container().is_some() {
-                record_timeouts(client, GuestSet::of(guest));
-            }
-            Ok(guest)
-        })
+        let (view, new) = (client.view()?, entry.build()?);
+        upload_images(client, &view, (&new).into(), &files.all())?;
+        refuse_if_cancelled(client)?;
+        client.uncancellable(|client| create_guest(client, new))
     }
 
-    /// Starts the guest as `apply` would, and records it beside or in the configuration.
+    /// Records the guest beside or in the configuration.
     fn finish(&self, client: &mut Client, guest: GuestId) -> Result<()> {
-        let spec = spec_of(&self.files)?;
-        submit(client, Operation::revise(guest, spec, false))?;
         let (view, path) = (client.view()?, client.config().path.clone());
         pins::record(client, &view)?;
         if self.save {

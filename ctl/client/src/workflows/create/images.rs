@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::Image;
 use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::{self, GuestSpec};
+use cluster_proto::state::types::{self, Guest, NewGuest};
 use hearth_pack::FoundImage;
 
 use crate::cluster::upload::upload;
@@ -15,16 +15,53 @@ use crate::{Client, ClusterView, Code, Result};
 /// How long it may take until the cluster state records an upload.
 const RECORD_TIMEOUT: Duration = crate::cluster::wait::DISK_WAIT;
 
+/// The guest for which images are uploaded.
+#[derive(Clone, Copy)]
+pub struct Recipient<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// The boards that may run it; empty for all.
+    pub allowed: BoardSet,
+}
+
+impl<'a> Recipient<'a> {
+    /// One that any board may run.
+    pub fn anywhere(name: &'a str) -> Self {
+        Self {
+            name,
+            allowed: BoardSet(0),
+        }
+    }
+}
+
+impl<'a> From<&'a Guest> for Recipient<'a> {
+    fn from(guest: &'a Guest) -> Self {
+        Self {
+            name: &guest.name,
+            allowed: guest.settings.allowed,
+        }
+    }
+}
+
+impl<'a> From<&'a NewGuest> for Recipient<'a> {
+    fn from(guest: &'a NewGuest) -> Self {
+        Self {
+            name: &guest.name,
+            allowed: guest.settings.allowed,
+        }
+    }
+}
+
 /// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
 pub fn upload_images(
     client: &mut Client,
     view: &ClusterView,
-    spec: &GuestSpec,
+    guest: Recipient<'_>,
     images: &[&FoundImage],
 ) -> Result<()> {
     // Boards fetch from each other what the cluster has.
     let images = &Vec::from_iter(images.iter().copied().filter(|it| !it.is_held()));
-    let board = upload_target(view, spec, images)?;
+    let board = upload_target(view, guest, images)?;
     for found in images {
         // A board that already has the image says so at once, and keeps it for the coming guest.
         let was_sent = upload(client, board, found)?;
@@ -40,27 +77,28 @@ pub fn upload_images(
 pub fn upload_again(client: &mut Client, found: &FoundImage) -> Result<()> {
     let view = client.view()?;
     let digest = &found.image.digest.0;
-    let needs = |id| view.state.images_of(id).any(|it| it == digest);
-    let Some((.., guest)) = view.state.guests().find(|it| needs(it.0)) else {
+    let mut definitions = view.state.all_definitions();
+    let Some((guest, _)) = definitions.find(|it| it.1.images().any(|it| it == digest)) else {
         return Ok(());
     };
     // Other guests may need it while this one's boards are down. Boards fetch it from each other.
-    let anywhere = GuestSpec {
-        allowed: BoardSet(0),
-        ..guest.spec.clone()
-    };
-    upload_images(client, &view, &anywhere, &[found])
+    upload_images(
+        client,
+        &view,
+        Recipient::anywhere(&view.guest_name(guest)),
+        &[found],
+    )
 }
 
 /// Chooses the board for the upload: of those that answer and may run the guest, the one with the most memory left
 /// afterwards.
 pub fn upload_target(
     view: &ClusterView,
-    spec: &GuestSpec,
+    guest: Recipient<'_>,
     images: &[&FoundImage],
 ) -> Result<BoardId> {
     let answers = |board: BoardId| view.report(board).is_some();
-    let allowed = |board| spec.allowed.is_empty() || spec.allowed.has(board);
+    let allowed = |board| guest.allowed.is_empty() || guest.allowed.has(board);
     // Images that a board already has are accounted for in its free memory, or are in its package.
     let needs = |board: BoardId| {
         let missing = images.iter().map(|found| {
@@ -88,7 +126,7 @@ pub fn upload_target(
             "no board has enough memory for the images of guest {}: they take {needs} \
              MiB, and {} has the most left, {left} MiB. Stop a guest that is not needed \
              (`hearth guest list`), or make the images smaller",
-            spec.name,
+            guest.name,
             view.board_name(board)
         )));
     }

@@ -16,9 +16,9 @@ pub(crate) mod images;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_proto::ids::{GuestId, GuestSet};
+use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Guest;
-use cluster_proto::state::types::{GuestPolicy, Phase};
+use cluster_proto::state::types::{GuestPolicy, Operation, Phase, Wanted};
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, GuestFiles};
 use schemars::JsonSchema;
@@ -29,7 +29,6 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::containers;
 use crate::operations::guests::lifecycle::wait_running;
-use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::load::load_guest;
 use crate::operations::policy::default_delay;
 use crate::operations::volumes::provision::{
@@ -39,7 +38,7 @@ use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result, Wait};
-use entry::{GuestEntry, Purpose, check_addresses, check_new_name, rehearse_guest, spec_of};
+use entry::{GuestEntry, check_addresses, check_new_name, create_guest, rehearse_guest};
 use images::{upload_images, upload_target};
 
 pub use from_container::{ContainerGuestRequest, plan_from_container};
@@ -134,20 +133,18 @@ impl Request for CreateGuestRequest {
         // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
         create_missing(client, volumes.new)?;
         let starts = files.guest.starts && !self.stopped;
-        let purpose = match starts {
-            true => Purpose::Running,
-            false => Purpose::Stopped,
-        };
         let name = files.guest.name.as_str();
         let entry = GuestEntry {
             boards: volumes.placements.get(name).copied(),
             policy,
             ..GuestEntry::of(&files)
         };
-        upload_images(client, &view, &entry.spec()?, &files.all())?;
-        let guest = entry.submit(&mut |it| submit(client, it), purpose)?;
-        if files.container().is_some() {
-            record_timeouts(client, GuestSet::of(guest));
+        let new = entry.build_stopped()?;
+        upload_images(client, &view, (&new).into(), &files.all())?;
+        let guest = create_guest(client, new)?;
+        if starts {
+            let wanted = Wanted::Running;
+            submit(client, Operation::Want { guest, wanted })?;
         }
         let done = format!("guest {name} is created (number {guest})");
         Created::after_waiting(client, done, guest, starts, self.wait)
@@ -228,7 +225,7 @@ fn check_guest(client: &Client, view: &ClusterView, guest: &Guest) -> Result<()>
     if let Some((.., other)) = view.state.guests().find(|it| has_uuid(it.0)) {
         let why = format!(
             "guest {} has the same UUID: give the new one a `uuid` from `uuidgen`",
-            other.spec.name
+            other.name
         );
         return Err(refusal(Code::AlreadyExists, why));
     }
@@ -247,8 +244,9 @@ fn volumes_for(
         return Ok(Provision::default());
     }
     let mut goal = view.state.clone();
-    upload_target(view, &spec_of(files)?, &files.all())?;
-    let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
+    let new = GuestEntry::of(files).build_stopped()?;
+    upload_target(view, (&new).into(), &files.all())?;
+    let slot = rehearse_guest(&mut goal, new)?;
     let mut configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
     UnboundGuests::read(table).release(&mut configured);
     survey(client, view, &configured, Scope::Listed, &[])

@@ -15,7 +15,6 @@ use super::table::{Device, GuestTable};
 use crate::cluster::connection::parse_name;
 use crate::cluster::paths::path_text;
 use crate::cluster::words::listed;
-use crate::operations::lock;
 use crate::operations::policy::{Policy, set};
 use crate::operations::replicas::{board_names, boards_of};
 use crate::operations::volumes::board_choice::{Candidate, rank};
@@ -72,11 +71,18 @@ impl Editor<'_> {
             Edit::AddNic(nic) => self.add_nic(nic)?,
             Edit::RemoveNic(name) => self.remove_nic(name)?,
             Edit::Rename(name) => self.rename(name)?,
-            Edit::Revert if self.view.state.successor(self.guest).is_none() => {
+            Edit::Revert if self.view.state.pending(self.guest).is_none() => {
                 let why = format!("{} has no pending changes", self.table.name);
                 return Err(refusal(Code::NotFound, why));
             }
-            Edit::Revert => return GuestTable::of(self.client, self.view, self.guest, self.guest),
+            Edit::Revert => {
+                return GuestTable::of(
+                    self.client,
+                    self.view,
+                    self.guest,
+                    self.view.state.definition(self.guest),
+                );
+            }
         }
         Ok(self.table)
     }
@@ -264,7 +270,7 @@ impl Editor<'_> {
             }
             return Ok(copies);
         }
-        let allowed = state.guest(self.guest).map(|it| it.spec.allowed);
+        let allowed = state.guest(self.guest).map(|it| it.settings.allowed);
         let may_run = |board: &BoardId| allowed.is_some_and(|it| it.is_empty() || it.has(*board));
         let needed_bytes = disk
             .size_mib
@@ -355,13 +361,11 @@ impl Editor<'_> {
             None => random_mac()?,
         };
         let state = &self.view.state;
-        let mut others = state.guests().filter(|it| it.0 != self.guest);
-        if let Some((.., other)) =
-            others.find(|it| lock::addresses(state, it.0).contains(&mac.octets()))
-        {
+        let mut others = state.all_definitions().filter(|it| it.0 != self.guest);
+        if let Some((other, _)) = others.find(|it| it.1.nics.iter().any(|nic| nic.mac == mac)) {
             let why = format!(
                 "guest {} has the MAC address {mac}: choose another",
-                other.spec.name
+                self.view.guest_name(other)
             );
             return Err(refusal(Code::AlreadyExists, why));
         }
@@ -413,7 +417,7 @@ impl Editor<'_> {
         parse_name(name)
             .map_err(|why| invalid(format!("{name:?} cannot be a guest's name: {why}")))?;
         let taken = |why: String| refusal(Code::AlreadyExists, why);
-        if self.view.state.guests().any(|it| it.2.spec.name == name) {
+        if self.view.state.guests().any(|it| it.2.name == name) {
             return Err(taken(format!(
                 "there is a guest {name} already: choose another name"
             )));

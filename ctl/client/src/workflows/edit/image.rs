@@ -93,7 +93,7 @@ fn require_container(
     view: &ClusterView,
     guest: GuestId,
 ) -> Result<KnownContainer> {
-    definition::known(client, view, guest)?.ok_or_else(|| {
+    definition::known(client, view, guest, view.state.definition(guest))?.ok_or_else(|| {
         refusal(
             Code::Conflict,
             format!("{} runs no container", view.guest_name(guest)),
@@ -223,7 +223,7 @@ fn exchange_runtime(
     };
     let dropped = Vec::from_iter(stored.filter(|it| !is_in_use(it)));
     match view.state.guest(guest).filter(|_| !dropped.is_empty()) {
-        Some(guest) => upload_images(client, view, &guest.spec, &Vec::from_iter(&dropped)),
+        Some(guest) => upload_images(client, view, guest.into(), &Vec::from_iter(&dropped)),
         None => Ok(()),
     }
 }

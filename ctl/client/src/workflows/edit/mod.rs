@@ -22,8 +22,6 @@ use hearth_pack::{DiskPins, Lock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::connection::SUCCESSOR_SUFFIX;
-use crate::cluster::devices::view_with_devices;
 use crate::operations::containers;
 use crate::operations::firmware::pins;
 use crate::operations::load::{check_known, record_pins, with_only_guest, without_lines};
@@ -215,11 +213,12 @@ impl EditWithBackups {
         if is_in_file || self.is_rename() {
             lock::rebuild_if_missing(client)?;
         }
-        let (view, guest) = view_with_devices(client, &self.request.guest)?;
+        let view = client.view()?;
+        let guest = view.guest_named(&self.request.guest)?;
         if let Some(why) = obstacle(&view, guest) {
             return Err(refusal(Code::Conflict, why));
         }
-        let newest = view.state.successor(guest).unwrap_or(guest);
+        let newest = view.state.newest_definition(guest);
         let before = GuestTable::of(client, &view, guest, newest)?;
         let editor = Editor {
             table: before.clone(),
@@ -309,9 +308,6 @@ fn obstacle(view: &ClusterView, guest: GuestId) -> Option<String> {
         ));
     }
     match view.state.manager(guest) {
-        _ if name.ends_with(SUCCESSOR_SUFFIX) => Some(format!(
-            "{name} only holds another guest's pending changes: name that guest"
-        )),
         Manager::Kubernetes => Some(format!(
             "Kubernetes manages {name}: change its manifest, or take it over with `hearth guest release {name}`"
         )),
@@ -355,8 +351,9 @@ fn plan_of(
 
 /// True if the cluster still has the guest as `table` describes it.
 fn is_unchanged(client: &mut Client, table: &GuestTable) -> Result<bool> {
-    let (view, guest) = view_with_devices(client, &table.name)?;
-    let newest = view.state.successor(guest).unwrap_or(guest);
+    let view = client.view()?;
+    let guest = view.guest_named(&table.name)?;
+    let newest = view.state.newest_definition(guest);
     let now = GuestTable::of(client, &view, guest, newest)?;
     Ok(now.to_toml() == table.to_toml() && now.container == table.container)
 }
@@ -375,7 +372,7 @@ fn advice(
     before: &GuestTable,
     after: &GuestTable,
 ) -> Vec<String> {
-    let (name, is_pending) = (&after.name, view.state.successor(guest).is_some());
+    let (name, is_pending) = (&after.name, view.state.pending(guest).is_some());
     let mut all = Vec::from_iter(after.container.as_ref().and_then(|it| it.warning()));
     if is_pending {
         all.push(format!(

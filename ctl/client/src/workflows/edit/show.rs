@@ -1,7 +1,7 @@
 //! A guest's settings, as a table and as values.
 
-use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
+use cluster_proto::state::types::Definition;
 use hearth_pack::MachineKeys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,6 @@ use toml_edit::value;
 use super::file::is_in_file;
 use super::obstacle;
 use super::table::{Device, GuestTable, wanted_name};
-use crate::cluster::devices::view_with_devices;
 use crate::cluster::key_guard::Use;
 use crate::operations::containers::ContainerSettings;
 use crate::operations::guests::lost_images::is_held;
@@ -89,12 +88,11 @@ pub struct NicSettings {
 /// # Errors
 /// There is no such guest, or no board answers.
 pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
-    let (view, guest) = view_with_devices(client, name)?;
+    let view = client.view()?;
+    let guest = view.guest_named(name)?;
     client.permit(&view, guest, Use::Reach)?;
-    let newest = view.state.successor(guest).unwrap_or(guest);
-    let (Some(present), Some(next)) = (view.state.guest(guest), view.state.guest(newest)) else {
-        return Err(view.no_guest(name));
-    };
+    let newest = view.state.newest_definition(guest);
+    let present = view.state.guest(guest).ok_or_else(|| view.no_guest(name))?;
     let mut table = GuestTable::of(client, &view, guest, newest)?;
     // A guest that a command has made counts as configured to be stopped, even while it runs.
     table.keys["wanted"] = value(wanted_name(present.wanted));
@@ -122,13 +120,13 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
         pending: pending_changes(&view.state, guest),
         in_file: is_in_file(client, name)?,
         locked: obstacle(&view, guest),
-        memory_mib: view.ram_mib(newest),
-        vcpus: next.spec.vcpus,
-        priority: present.spec.priority,
+        memory_mib: newest.ram_mib(),
+        vcpus: newest.vcpus,
+        priority: present.settings.priority,
         on_poweroff: MachineKeys::from(view.state.machine_options(guest))
             .on_poweroff
             .into(),
-        command_line: (!table.machine.has_firmware()).then(|| next.spec.command_line.to_string()),
+        command_line: (!table.machine.has_firmware()).then(|| newest.command_line.to_string()),
         disks: table.disks.iter().map(disk).collect(),
         nics: table.nics.iter().map(nic).collect(),
         container: table.known().map(Into::into),
@@ -136,9 +134,9 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
 }
 
 /// Adds a comment to each line that names a file, since the cluster does not know which files its images came from.
-fn explain_files(table: &str, view: &ClusterView, guest: GuestId) -> String {
+fn explain_files(table: &str, view: &ClusterView, definition: &Definition) -> String {
     let explained = |line: &str| {
-        let mut images = view.state.images_of(guest);
+        let mut images = definition.images();
         let image = images.find(|it| line.ends_with(&format!("/{}\"", Digest(**it))));
         let comment = match image {
             Some(it) if is_held(&view.state, it) => " # `hearth apply` fetches it from the cluster",

@@ -7,13 +7,13 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
+use cluster_proto::guest_from_state::{ManifestGuest, manifest_guest};
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::{self, Backing, DEFAULT_PRIORITY, Disk, Name, Nic, Serial};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{
-    Digest, GuestCheck, MachineOptions, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, VolumeOptions,
-    Wanted,
+    Definition, Digest, GuestCheck, MachineOptions, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL,
+    VolumeOptions, Wanted,
 };
 use hearth_pack::container::KnownContainer;
 use hearth_pack::pci::{DISK_NUMBERS, NIC_NUMBERS};
@@ -82,26 +82,16 @@ impl GuestTable {
         }
     }
 
-    /// The table of `guest` with the machine of `version`, which is the guest itself or its successor.
+    /// The table of `guest` with `version`, which is its present or its pending definition.
     pub fn of(
         client: &mut Client,
         view: &ClusterView,
         guest: GuestId,
-        version: GuestId,
+        version: &Definition,
     ) -> Result<Self> {
         let (state, name) = (&view.state, view.guest_name(guest));
-        let container = known(client, view, version)?.map(|it| {
-            ContainerTable::new(KnownContainer {
-                guest: name.clone(),
-                ..it
-            })
-        });
-        // A successor's own name is none that a manifest can have.
-        let mut named = state.clone();
-        if let Some(it) = &mut named.guests[version.at()].guest {
-            it.spec.name = name.as_str().try_into().unwrap_or_default();
-        }
-        let definition = guest_definition(&named, version).map_err(|why| {
+        let container = known(client, view, guest, version)?.map(ContainerTable::new);
+        let definition = manifest_guest(state, guest, version).map_err(|why| {
             Code::Conflict.error(format!(
                 "{name} is not a guest that a board can start ({why:?})"
             ))
@@ -137,11 +127,8 @@ impl GuestTable {
             container,
             machine,
             seed: None,
-            // The guest's own rules may have changed since its successor was made.
-            rules: state
-                .replicas(version)
-                .map(|its| state.replicas(guest).unwrap_or(its).rules),
-            is_single_copy_chosen: state.is_single_copy_chosen(version),
+            rules: state.replica_plan(guest, version).map(|it| it.rules),
+            is_single_copy_chosen: version.is_single_copy_chosen(),
             thin_volumes: Vec::new(),
             variables: None,
         };
@@ -152,13 +139,9 @@ impl GuestTable {
             return Ok(table);
         }
         let disks = definition.guest.disks.iter().zip(&definition.disks);
-        let numbered = disks.zip(state.volumes_of(version)).zip(free(DISK_NUMBERS));
+        let numbered = disks.zip(&version.volumes).zip(free(DISK_NUMBERS));
         for (((disk, image), volume), pci) in numbered {
-            let own = state.volumes_of(guest).find(|it| it.name == volume.name);
-            let options = state
-                .volume_options(own.unwrap_or(volume))
-                .cloned()
-                .unwrap_or_default();
+            let options = &volume.options;
             if options.is_thin {
                 table.thin_volumes.push(volume.name.to_string());
             }
@@ -170,7 +153,7 @@ impl GuestTable {
                 (serial, image) => table.disks.push(Device {
                     id: serial.into(),
                     pci,
-                    keys: table.disk_keys(disk, image, &options),
+                    keys: table.disk_keys(disk, image, options),
                 }),
             }
         }
@@ -389,7 +372,7 @@ impl GuestTable {
 }
 
 /// The keys that change only with a restart.
-fn machine_keys(definition: &GuestDefinition, file: &dyn Fn(&Digest) -> String) -> Table {
+fn machine_keys(definition: &ManifestGuest, file: &dyn Fn(&Digest) -> String) -> Table {
     let (guest, mut keys) = (&definition.guest, Table::new());
     let machine = MachineKeys::from(guest.machine);
     keys["memory"] = value(size_text(guest.memory.get()));
@@ -411,9 +394,9 @@ fn machine_keys(definition: &GuestDefinition, file: &dyn Fn(&Digest) -> String) 
 }
 
 /// The keys that say where and when a guest runs.
-fn placement_keys(view: &ClusterView, guest: GuestId, version: GuestId) -> Table {
+fn placement_keys(view: &ClusterView, guest: GuestId, version: &Definition) -> Table {
     let (state, mut keys) = (&view.state, Table::new());
-    let Some(spec) = state.guest(guest).map(|it| &it.spec) else {
+    let Some(spec) = state.guest(guest).map(|it| &it.settings) else {
         return keys;
     };
     let allowed = spec.allowed.iter().filter(|it| state.board(*it).is_some());
@@ -444,18 +427,17 @@ pub fn wanted_name(wanted: Wanted) -> &'static str {
 
 /// The `board` of a guest with volumes. For local ones that have moved it is the board that its configuration still
 /// names, so that the cluster goes on recognising that.
-fn home(view: &ClusterView, guest: GuestId, version: GuestId) -> Option<BoardId> {
-    let (state, allowed) = (&view.state, view.state.guest(guest)?.spec.allowed);
+fn home(view: &ClusterView, guest: GuestId, version: &Definition) -> Option<BoardId> {
+    let (state, allowed) = (&view.state, view.state.guest(guest)?.settings.allowed);
     let may_run = |board: &BoardId| {
         state.board(*board).is_some() && (allowed.is_empty() || allowed.has(*board))
     };
-    if let Some(set) = state.replicas(version) {
+    if let Some(set) = state.replica_plan(guest, version) {
         let mut boards = [set.first].into_iter().chain(set.boards.iter());
         return boards.find(may_run).or(Some(set.first));
     }
-    let described = state.extensions[version.at()].described_home;
-    let home = pinned_by_volume(state, version)?;
-    Some(described.filter(may_run).unwrap_or(home))
+    let home = version.local_board()?;
+    Some(version.described_home.filter(may_run).unwrap_or(home))
 }
 
 fn nic_keys(client: &Client, nic: &Nic) -> Table {

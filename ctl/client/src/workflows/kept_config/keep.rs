@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_proto::limits::CONFIGURATION_BYTES;
 use cluster_proto::manifest::Backing;
-use cluster_proto::state::types::{Digest, GuestSpec, Operation};
+use cluster_proto::state::types::{Digest, Operation};
 use hearth_common::source::Source;
 use hearth_pack::{FoundImage, Size};
 
@@ -20,7 +20,7 @@ use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::load::{check_configuration, document_of};
 use crate::operations::lock;
-use crate::workflows::create::images::upload_images;
+use crate::workflows::create::images::{Recipient, upload_images};
 use crate::workflows::settings::lock_folder;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -206,8 +206,8 @@ fn upload(
     if view.state.configuration() == Some(&digest) && is_held(&view.state, &digest) {
         return Ok(digest);
     }
-    let anywhere = GuestSpec::new(Default::default(), 0);
-    upload_images(client, view, &anywhere, &[&image]).map_err(|error| match error.code {
+    let anywhere = Recipient::anywhere("");
+    upload_images(client, view, anywhere, &[&image]).map_err(|error| match error.code {
         Code::NoSpace => Code::NoSpace.error("no board has memory to spare for it"),
         _ => error,
     })?;

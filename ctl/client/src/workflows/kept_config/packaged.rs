@@ -55,11 +55,11 @@ fn add_images(bundle: &mut Bundle, view: &ClusterView) -> Result<()> {
         let guest = guests.find(|it| {
             machines
                 .get(position)
-                .is_some_and(|name| it.2.spec.name == **name)
+                .is_some_and(|name| it.2.name == **name)
         });
-        let digest = guest.and_then(|(id, _, guest)| match role {
-            Role::Kernel => Some(guest.spec.kernel),
-            Role::Initrd => Some(guest.spec.initrd),
+        let digest = guest.and_then(|(id, ..)| match role {
+            Role::Kernel => Some(view.state.definition(id).kernel),
+            Role::Initrd => Some(view.state.definition(id).initrd),
             Role::Disk(at) => Some(view.state.volumes_of(id).nth(at)?.image),
             Role::Text | Role::Secret => None,
         });

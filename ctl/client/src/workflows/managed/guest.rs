@@ -16,7 +16,6 @@ use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, disks, expected_boards, no_disk, volume_name};
 use crate::workflows::apply::GuestChanges;
-use crate::workflows::create::entry::view_without_leftover;
 use crate::{Client, ClusterView, Code, Result};
 
 /// Has Kubernetes manage a guest that somebody else has made.
@@ -101,7 +100,7 @@ fn with_changes(
     template: &GuestTemplate,
     action: impl FnOnce(&mut Client, GuestChanges) -> Result<()>,
 ) -> Result<()> {
-    let view = view_without_leftover(client, name)?;
+    let view = client.view()?;
     let present = managed_guest(&view, name)?;
     let has_firmware = present.is_some_and(|it| view.state.machine_options(it).has_firmware());
     // A new guest must not get the seed that the lock has for a removed one.
@@ -168,7 +167,7 @@ fn find(client: &mut Client, name: &str) -> Result<(ClusterView, GuestId)> {
 /// # Errors
 /// It runs, or Kubernetes does not manage it.
 pub fn remove_guest(client: &mut Client, name: &str) -> Result<()> {
-    if let Some(guest) = managed_guest(&view_without_leftover(client, name)?, name)? {
+    if let Some(guest) = managed_guest(&client.view()?, name)? {
         submit(client, Operation::DeleteGuest { guest })?;
     }
     Ok(())

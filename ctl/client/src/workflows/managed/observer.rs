@@ -94,7 +94,7 @@ impl Observer {
         view: &ClusterView,
         thorough: bool,
     ) -> Result<BTreeSet<String>> {
-        let attached = view.state.volumes.iter().flatten().count();
+        let attached = view.state.all_volumes().count();
         if !thorough
             && let Some((count, unused)) = &self.listed
             && *count == attached

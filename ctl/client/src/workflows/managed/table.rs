@@ -22,7 +22,7 @@ use super::template::{
 use crate::operations::load::with_only_guest;
 use crate::operations::lock;
 use crate::operations::policy::{Policy, set};
-use crate::operations::replicas::names_of;
+use crate::operations::replicas::{names_in, names_of};
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{disk_of, disks, volume_name};
 use crate::plan::executor::refusal;
@@ -50,7 +50,7 @@ pub fn configuration(
         guest.extend(Policy::from(view.state.guest_policy(id)).table());
     }
     let spec = present.and_then(|it| view.state.guest(it));
-    if spec.is_none_or(|it| it.spec.wanted == Wanted::Stopped) {
+    if spec.is_none_or(|it| it.settings.wanted == Wanted::Stopped) {
         guest["wanted"] = value("stopped");
     }
     let home = home(client, view, (name, present), template)?;
@@ -83,14 +83,13 @@ fn refuse_others(
     template: &GuestTemplate,
 ) -> Result<()> {
     let state = &view.state;
-    let own = [present, present.and_then(|it| state.successor(it))];
     let had = present.map_or(Vec::new(), |it| names_of(state, it));
-    for (id, _, other) in state.guests().filter(|it| !own.contains(&Some(it.0))) {
+    for (id, other) in state.all_definitions().filter(|it| Some(it.0) != present) {
         let taken = |what: String| {
-            let why = format!("{what} belongs to guest {}", other.spec.name);
+            let why = format!("{what} belongs to guest {}", view.guest_name(id));
             Err(refusal(Code::Conflict, why))
         };
-        let (volumes, macs) = (names_of(state, id), lock::addresses(state, id));
+        let (volumes, macs) = (names_in(other), Vec::from_iter(other.macs()));
         for disk in template.volumes() {
             let volume = disk.volume_name(name);
             let is_among = |all: &[VolumeName]| all.iter().any(|it| it.as_str() == volume);

@@ -274,11 +274,11 @@ impl SingleCopies {
                 state.manager(id),
                 Manager::File | Manager::Command | Manager::Api
             );
-            let may_move = is_operators && guest.spec.allowed.len() != 1 && !state.is_successor(id);
+            let may_move = is_operators && guest.settings.allowed.len() != 1;
             let Some(home) = pinned_by_volume(state, id).filter(|_| may_move) else {
                 continue;
             };
-            let (name, volumes) = (&guest.spec.name, names_of(state, id));
+            let (name, volumes) = (&guest.name, names_of(state, id));
             let Some(volume) = replicable_volume(state, id) else {
                 let why = "it has a local volume that is read-only";
                 found
@@ -289,7 +289,7 @@ impl SingleCopies {
             let is_on_disk =
                 |it| disk_of(&disks, home).is_some_and(|disk| disk.volume(it).is_some());
             let first_step = match guest.phase {
-                _ if let Some(next) = state.successor(id) => match state.replicas(next) {
+                _ if let Some(next) = state.pending(id) => match state.replica_plan(id, next) {
                     // Its pending change brings the second copy.
                     Some(_) => continue,
                     None => format!("Apply its pending change with `hearth guest reboot {name}`"),

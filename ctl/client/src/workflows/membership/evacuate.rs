@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
-use cluster_proto::state::types::{Phase, Protection};
+use cluster_proto::state::types::{Definition, Phase, Protection};
 
 use crate::cluster::wait::wait_until;
 use crate::operations::boards::drain::{shutdown_blockers, start_drain};
@@ -46,12 +46,12 @@ impl Evacuation {
     ) -> Result<(Effects, Self)> {
         let (state, name) = (&view.state, view.board_name(board));
         let (mut steps, mut losses, mut volumes) = (Vec::new(), Vec::<Loss>::new(), Vec::new());
-        for (id, _, guest) in state.guests().filter(|it| !state.is_successor(it.0)) {
+        for (id, _, guest) in state.guests() {
             let fate = fate(view, id, board);
             if let Some(why) = obstacle(view, id, board, fate) {
                 return Err(refusal(Code::Conflict, why));
             }
-            let guest = guest.spec.name.to_string();
+            let guest = guest.name.to_string();
             match fate {
                 Some(Fate::Migrate) => {
                     steps.push(format!("guest {guest} migrates with its volumes"))
@@ -233,7 +233,7 @@ fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
 fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>) -> Option<String> {
     let (state, guest, name) = (&view.state, view.guest_name(id), view.board_name(board));
     let is_here = view.owner(id) == Some(board);
-    if state.guest(id)?.spec.allowed == BoardSet::of(board) {
+    if state.guest(id)?.settings.allowed == BoardSet::of(board) {
         return Some(format!(
             "guest {guest} may run only on {name}. Change its `allowed`, or delete it"
         ));
@@ -246,13 +246,9 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
         "guest {guest} has volumes on {name}, or had when its pending change was made. Run `hearth guest reboot {guest}` \
          or `hearth guest revert {guest}` first"
     );
-    let is_tied = |it: GuestId| {
-        state
-            .volumes_of(it)
-            .any(|it| state.boards_of(it).has(board))
-    };
+    let is_tied = |next: &Definition| next.stored().any(|it| state.boards_of(it).has(board));
     match fate {
-        None if state.successor(id).is_some_and(is_tied) => Some(pending),
+        None if state.pending(id).is_some_and(is_tied) => Some(pending),
         Some(Fate::Migrate | Fate::MoveStopped) if !view.is_heard(board) => Some(format!(
             "guest {guest} has its only volumes on {name}, which does not answer. `hearth backup restore {guest}` \
              continues from its last backup; `hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give \
@@ -264,7 +260,7 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
                 fallback::without(view, id, BoardSet::of(board))
             ))
         }
-        Some(_) if state.successor(id).is_some() => Some(pending),
+        Some(_) if state.pending(id).is_some() => Some(pending),
         Some(Fate::DropCopy(1)) if state.protection_state(id).wanted != Protection::None => Some(format!(
             "guest {guest} is protected, and would have one copy left. Run `hearth protect {guest} --off` first"
         )),

@@ -160,11 +160,11 @@ impl RemoveBoard<'_> {
             let boards = state
                 .replicas(id)
                 .map_or(boards_of(state, id), |it| it.staying());
-            let allowed = match guest.spec.allowed {
+            let allowed = match guest.settings.allowed {
                 BoardSet(0) => hosts.without(board),
                 allowed => allowed.without(board),
             };
-            let name = guest.spec.name.as_str();
+            let name = guest.name.as_str();
             // An interrupted removal may have dropped a copy already.
             let has_lost_copy = file.copies(name) > allowed.len();
             let is_affected = at_home.iter().any(|it| it == name)
@@ -198,8 +198,8 @@ impl RemoveBoard<'_> {
         submit(client, Operation::Follow { edition })?;
         if let Some((board, evacuation)) = found {
             for (id, _, guest) in view.state.guests() {
-                let was_at_home = view.state.extensions[id.at()].described_home == Some(*board);
-                if was_at_home || evacuation.guests().any(|it| it == guest.spec.name.as_str()) {
+                let was_at_home = view.state.definition(id).described_home == Some(*board);
+                if was_at_home || evacuation.guests().any(|it| it == guest.name.as_str()) {
                     record_present_home(client, &view, id)?;
                 }
             }

@@ -43,8 +43,8 @@ pub fn check(
     boards
         .try_for_each(|it| taken.check(&it))
         .map_err(|why| refusal(Code::AlreadyExists, why))?;
-    for (.., guest) in view.state.guests() {
-        let own = kernel_address(&guest.spec.command_line).map(|it| Ipv4Addr::from(it.address));
+    for (guest, definition) in view.state.all_definitions() {
+        let own = kernel_address(&definition.command_line).map(|it| Ipv4Addr::from(it.address));
         let mut boards = plan
             .boards
             .iter()
@@ -52,7 +52,7 @@ pub fn check(
         if let Some(taken) = boards.find(|it| Some(*it) == own) {
             let why = format!(
                 "guest {} has {taken} on its command line: choose another address",
-                guest.spec.name
+                view.guest_name(guest)
             );
             return Err(refusal(Code::AlreadyExists, why));
         }

@@ -8,10 +8,9 @@ mod mapping;
 
 use std::net::Ipv4Addr;
 
-use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Ipv4Net;
-use cluster_proto::manifest::{MAX_NICS, NicAddress};
-use cluster_proto::state::types::{Manager, Operation};
+use cluster_proto::manifest::NicAddress;
+use cluster_proto::state::types::{Definition, Manager, Operation};
 use hearth_common::source::Source;
 use hearth_pack::{FullClusterState, is_independent};
 use schemars::JsonSchema;
@@ -198,11 +197,11 @@ fn guest_changes(
     let mut all = Vec::new();
     let mut add = |text, manager, action| all.push(UnmanagedChange::new(text, manager, action));
     for (id, _, guest) in state.guests().filter(|it| is_independent(state, it.0)) {
-        if state.manager(id) == Manager::Trial || is_in_file(client, &guest.spec.name)? {
+        if state.manager(id) == Manager::Trial || is_in_file(client, &guest.name)? {
             continue;
         }
-        let (name, newest) = (&guest.spec.name, state.successor(id).unwrap_or(id));
-        if let Some((text, settings)) = guest_change(state, newest, mapping)? {
+        let (name, newest) = (&guest.name, state.newest_definition(id));
+        if let Some((text, settings)) = guest_change(newest, mapping)? {
             let request = EditRequest {
                 guest: name.to_string(),
                 edit: Edit::Set {
@@ -219,7 +218,11 @@ fn guest_changes(
                 Action::Edit(request.into()),
             );
         }
-        let further = (1..MAX_NICS).filter_map(|it| state.nic_address(newest, it));
+        let further = newest
+            .nics
+            .iter()
+            .skip(1)
+            .filter_map(|it| it.address.as_ref());
         for old in further.filter(|it| mapping.from.contains(it.address.into())) {
             let old = Ipv4Addr::from(old.address);
             let text = format!(
@@ -250,14 +253,13 @@ fn service_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<Un
                 "new members of group {name} get addresses from {first} on. `hearth group {name} --restart` replaces \
                  the others"
             );
-            let template = None;
             add(
                 text,
                 spec.manager,
                 Action::Submit(Box::new(Operation::UpdateGroup {
                     group,
                     spec,
-                    template,
+                    original: None,
                 })),
             );
         }
@@ -285,21 +287,17 @@ fn service_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<Un
 }
 
 /// The settings of a guest that change, and the same in words.
-fn guest_change(
-    state: &FullClusterState,
-    id: GuestId,
-    mapping: &Mapping,
-) -> Result<Option<(String, Settings)>> {
+fn guest_change(definition: &Definition, mapping: &Mapping) -> Result<Option<(String, Settings)>> {
     let mut settings = Settings::default();
-    if let Some(old) = state
-        .nic_address(id, 0)
+    if let Some(old) = definition
+        .nics
+        .first()
+        .and_then(|it| it.address.as_ref())
         .filter(|it| mapping.from.contains(it.address.into()))
     {
         settings = Settings::for_nic(&nic_address(old, mapping)?);
     }
-    let old = state
-        .guest(id)
-        .map_or("", |it| it.spec.command_line.as_str());
+    let old = definition.command_line.as_str();
     settings.command_line = Some(mapping.text(old)?).filter(|it| it != old);
     let text = settings.address.clone().or(settings.command_line.clone());
     Ok(text.map(|it| (it, settings)))

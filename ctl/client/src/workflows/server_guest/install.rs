@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::upkeep::{image_update, reference};
 use super::{BUILD_ARCHIVE, find, network, remote, remove, status};
-use crate::cluster::key_guard::{is_unfinished_server, new_key_volume, server_guest};
+use crate::cluster::key_guard::{new_key_volume, server_guest};
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::operations::containers::wait_started;
@@ -107,10 +107,6 @@ impl Request for Install {
         remote::require_encryption(client, &view).map_err(|it| refusal(it.code, it))?;
         kept_config::check_shareable(client)?;
         let guest = server_guest(&view.state);
-        if guest.is_some_and(|it| is_unfinished_server(&view.state, it)) {
-            let why = "an interrupted installation has left an incomplete guest. Run `hearth server remove` first";
-            return Err(refusal(Code::Conflict, why));
-        }
         let present = guest.and_then(|it| view.state.nic_address(it, 0));
         let nic = network::choose(&self.request, present, &client.outline)
             .map_err(|why| refusal(Code::InvalidRequest, why))?;

@@ -196,7 +196,7 @@ impl GuestUpdate {
                 self.snapshot
             ),
         });
-        if view.state.successor(self.guest).is_some() {
+        if view.state.pending(self.guest).is_some() {
             steps.push("apply its pending changes too, which going back does not undo".into());
         }
         match (self.should_run, self.request.back) {

@@ -8,7 +8,7 @@ use hearth_init_protocol::stream::Changes;
 use hearth_pack::Size;
 
 use super::ImageChange;
-use crate::operations::containers::definition::settings_of;
+use crate::operations::containers::definition::settings_in;
 use crate::operations::containers::{ask_changes, ask_state, plain_line, templates};
 use crate::workflows::edit::image::ImageVersion;
 use crate::{Client, ClusterView, Loss, LossKind, Result};
@@ -37,9 +37,9 @@ pub(super) fn of_new_image(
     )];
 
     let mut kept = volumes_of(client, &images.new)?;
-    let newest = view.state.successor(guest).unwrap_or(guest);
+    let newest = view.state.newest_definition(guest);
     kept.extend(
-        settings_of(client, view, newest)?
+        settings_in(client, view, newest)?
             .into_iter()
             .flat_map(|it| it.volumes),
     );

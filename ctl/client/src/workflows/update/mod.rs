@@ -17,6 +17,7 @@ use hearth_pack::container::ENGINE_ARCHIVE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::operations::containers::definition::settings_in;
 use crate::operations::containers::{DEFAULT_HEALTH_TIMEOUT_S, cleanup, templates};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::compose::ComposeProject;
@@ -229,13 +230,15 @@ impl ImageChange {
             let why = format!("{} has had no update to undo", request.guest);
             return Err(refusal(Code::NotFound, why));
         }
-        let reference = match (&request.container, view.state.successor(guest)) {
+        let reference = match (&request.container, view.state.pending(guest)) {
             _ if request.init_only => old.reference.clone(),
             (Some(configured), _) if request.is_from_file => configured.clone(),
             (Some(typed), _) => templates::reference_text(client, typed)?,
             _ if let Some(previous) = previous => previous.reference,
-            (None, Some(pending)) => ImageVersion::of(client, view, pending)?.reference,
-            (None, None) => old.reference.clone(),
+            (None, Some(pending)) if let Some(next) = settings_in(client, view, pending)? => {
+                next.reference
+            }
+            (None, _) => old.reference.clone(),
         };
         // A tool without the engine's archive can still update the projects.
         let lacks_engine = reference == ENGINE_ARCHIVE

@@ -92,7 +92,7 @@ pub(super) fn predict(
     let is_crowded = failover_targets(state, board)
         .any(|(id, target)| target.is_none() && fits_elsewhere(state, id, board));
     for (id, _, guest) in state.guests() {
-        let (runs, guest) = (guest.wanted == Wanted::Running, &guest.spec);
+        let (runs, guest) = (guest.wanted == Wanted::Running, guest);
         let is_here = runs && view.owner(id) == Some(board);
         if is_here && (is_crowded || is_stuck(view, state, id, board)) {
             let text = format!(
@@ -164,7 +164,7 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
         true => format!("no other board can run it (`hearth why {guest}`)"),
         false => "unless it is among those for which the other boards have capacity".into(),
     };
-    let priority = |id| state.guest(id).map(|it| it.spec.priority);
+    let priority = |id| state.guest(id).map(|it| it.settings.priority);
     let mut owned = state.owned_guests().iter();
     match owned.any(|it| priority(it) < priority(id)) {
         true => why + "; it may displace a guest of lower priority meanwhile",

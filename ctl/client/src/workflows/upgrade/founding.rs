@@ -97,18 +97,16 @@ fn unapplied_removals(state: &FullClusterState, wanted: &FullClusterState) -> Ve
     let removed = state.guests().filter(|(id, _, guest)| {
         is_independent(state, *id)
             && state.manager(*id) == Manager::File
-            && wanted.guests().all(|it| it.2.spec.name != guest.spec.name)
+            && wanted.guests().all(|it| it.2.name != guest.name)
     });
-    removed
-        .map(|it| format!("guest {}", it.2.spec.name))
-        .collect()
+    removed.map(|it| format!("guest {}", it.2.name)).collect()
 }
 
 /// Names the configured guests whose volumes are not on the boards on which a new cluster would expect them.
 fn moved_volumes(state: &FullClusterState, wanted: &FullClusterState) -> Vec<String> {
     let moved = state.guests().filter_map(|(id, _, guest)| {
-        let name = &guest.spec.name;
-        let (configured, ..) = wanted.guests().find(|it| it.2.spec.name == *name)?;
+        let name = &guest.name;
+        let (configured, ..) = wanted.guests().find(|it| it.2.name == *name)?;
         let boards = volume_boards(state, id);
         let has_moved = !boards.is_empty() && boards != volume_boards(wanted, configured);
         has_moved.then(|| format!("the present `board` and `copies` of {name}'s volumes"))

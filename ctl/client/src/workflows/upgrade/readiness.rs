@@ -217,11 +217,8 @@ pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardI
 
 fn unrecovered_guest(before: &ClusterView, now: &ClusterView, id: GuestId) -> Option<Blocker> {
     let (earlier, guest) = (before.state.guest(id)?, now.state.guest(id)?);
-    let name = &guest.spec.name;
-    if earlier.spec.name != *name
-        || earlier.phase != Phase::Running
-        || guest.wanted != Wanted::Running
-    {
+    let name = &guest.name;
+    if earlier.name != *name || earlier.phase != Phase::Running || guest.wanted != Wanted::Running {
         return None;
     }
     if guest.phase != Phase::Running {

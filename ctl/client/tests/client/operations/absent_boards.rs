@@ -132,7 +132,7 @@ fn a_dead_board_is_replaced_although_a_guest_may_run_nowhere_else() {
         .state
         .guest(view.guest_named("gpio").unwrap())
         .unwrap()
-        .spec
+        .settings
         .allowed;
     assert!(!allowed.has(BoardId(GAMMA as u8)));
     assert_eq!(
@@ -147,7 +147,7 @@ fn a_guest_that_waits_for_its_board_blocks_no_apply() {
     rig.edit("name = 'db'", "name = 'db'\npriority = 7");
     apply(&mut client, false).unwrap();
     let state = client.view().unwrap().state;
-    assert_eq!(state.guest(DB).unwrap().spec.priority, 7);
+    assert_eq!(state.guest(DB).unwrap().settings.priority, 7);
     assert!(state.awaits_board(FILES));
 }
 

@@ -60,10 +60,11 @@ fn a_clone_has_the_data_on_the_same_boards_and_survives_apply() {
     assert_eq!(snapshots::list(client, "db").unwrap().snapshots.len(), 1);
     assert_eq!(apply(client, true).unwrap().unmanaged.len(), 2);
     let (id, state) = (GuestId(cloned.created.number), client.view().unwrap().state);
-    let spec = |id| &state.guest(id).unwrap().spec;
-    assert!(rig.runs(id) && spec(id).mac != spec(DB).mac && spec(id).allowed.is_empty());
+    let mac = |id| state.definition(id).nics[0].mac;
+    assert!(rig.runs(id) && mac(id) != mac(DB));
+    assert!(state.guest(id).unwrap().settings.allowed.is_empty());
     assert_eq!(state.in_sync(id), state.in_sync(DB));
-    assert!(state.volumes_of(id).all(|it| state.is_thin(it)));
+    assert!(state.volumes_of(id).all(|it| it.options.is_thin));
 }
 
 #[test]
@@ -80,9 +81,7 @@ fn a_clone_never_has_the_originals_ip_addresses() {
     let state = client.view().unwrap().state;
     assert_eq!(
         state
-            .guest(GuestId(cloned.created.number))
-            .unwrap()
-            .spec
+            .definition(GuestId(cloned.created.number))
             .command_line,
         "quiet ip=10.8.0.7::10.8.0.6:255.255.0.0"
     );

@@ -49,18 +49,7 @@ fn a_cancelled_apply_restarts_no_further_guest_and_can_be_repeated() {
     let client = &mut rig.connect();
     rig.edit("memory = ", "memory = 1");
     let plan = stored(plan_apply(client, request!("restart": true)));
-    let memory = || {
-        [DB, FILES].map(|it| {
-            rig.fake
-                .cluster
-                .lock()
-                .state()
-                .guest(it)
-                .unwrap()
-                .spec
-                .memory_mib
-        })
-    };
+    let memory = || [DB, FILES].map(|it| rig.fake.cluster.lock().state().definition(it).memory_mib);
     rig.cancel_at("guest files: memory");
     assert_fails(plan.clone().execute(client), Code::Cancelled);
     assert_eq!(memory(), [116, 32]);
@@ -151,11 +140,9 @@ fn apply_spares_a_guest_that_takes_the_slot_of_one_it_was_to_delete() {
     let cluster = rig.fake.cluster.clone();
     rig.at("guest files is stopped and removed", move |_| {
         let mut cluster = cluster.lock();
-        let kernel = cluster.state().guest(FILES).unwrap().spec.kernel;
+        let kernel = cluster.state().definition(FILES).kernel;
         cluster.submit(Operation::DeleteGuest { guest: FILES });
-        cluster.submit(Operation::CreateGuest {
-            spec: test_kit::guest_spec("other", kernel),
-        });
+        cluster.submit(test_kit::create(test_kit::new_guest("other", kernel)));
     });
     assert_fails(plan.execute(client), Code::StalePlan);
     assert_eq!(client.view().unwrap().guest_name(FILES), "other");

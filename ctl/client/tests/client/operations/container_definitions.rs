@@ -341,7 +341,7 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
     delete_snapshot_of_update(client);
     let state = client.view().unwrap().state;
     for (.., guest) in state.guests().filter(|it| !state.is_template(it.0)) {
-        assert_eq!(settings(client, &guest.spec.name).digest, digest);
+        assert_eq!(settings(client, &guest.name).digest, digest);
     }
     assert_eq!(
         template_names(client),

@@ -90,7 +90,7 @@ fn a_restore_stops_no_guest_that_was_started_after_the_plan() {
 fn a_cancelled_restore_puts_volumes_and_addresses_back() {
     let rig = Rig::start();
     let client = &mut rig.connect();
-    let mac = || rig.fake.cluster.lock().state().guest(DB).unwrap().spec.mac;
+    let mac = || rig.fake.cluster.lock().state().definition(DB).nics[0].mac;
     let (before, file) = (mac(), rig.path("db.hearth"));
     let plan = stored(plan_restore(
         client,

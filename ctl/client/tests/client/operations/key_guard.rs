@@ -3,14 +3,14 @@
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::jobs::{ExportMode, JobRequest, JobTask, Origin};
-use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::state::types::{Draft, Operation, VolumeKind, Wanted};
 use cluster_proto::wire::codec::{Wire as _, Writer};
 use hearth_client::guests::lifecycle::{plan_delete, plan_power};
 use hearth_client::key_guard::{
     Authority, is_key_volume, key_volume, new_key_volume, server_guest,
 };
 use hearth_client::server_guest::plan_remove;
-use hearth_client::submit::submit;
+use hearth_client::submit::{commit, submit};
 use hearth_client::{
     Client, Code, Plan as _, Result, clone, create, groups, managed, save, volumes,
 };
@@ -135,11 +135,14 @@ fn nobody_copies_the_server_after_a_change_a_rename_or_its_deletion() {
         (server_guest(&state), key_volume(&state, id)),
         (Some(id), Some(KEY))
     );
-    let guest = state.successor(id).unwrap();
-    assert_fails(
-        operator(&rig).propose(Operation::DeleteGuest { guest }),
-        Code::Forbidden,
-    );
+    assert!(state.pending(id).is_some());
+    let (guest, expected) = (id, state.guest(id).unwrap().revision);
+    for operation in [
+        Operation::DiscardChange { guest, expected },
+        test_kit::redefine(&state, id, |it| it.vcpus = 2),
+    ] {
+        assert_fails(operator(&rig).propose(operation), Code::Forbidden);
+    }
 
     let mut clients = [
         (rig.client(), Code::Refused),
@@ -203,16 +206,19 @@ fn an_operator_does_not_reach_a_server_that_takes_a_guests_name_and_number() {
 fn a_new_server_is_marked_by_its_first_log_entry() {
     let rig = Rig::start();
     let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
-    let mut spec = admin.view().unwrap().state.guest(DB).unwrap().spec.clone();
-    (spec.name, spec.wanted) = (KEY.try_into().unwrap(), Wanted::Stopped);
-    assert_fails(
-        operator.propose(Operation::revise(DB, spec.clone(), false)),
-        Code::Refused,
-    );
-    let creation = Operation::CreateGuest { spec };
-    assert_fails(operator.propose(creation.clone()), Code::Refused);
+    let state = admin.view().unwrap().state;
+    let key = test_kit::volume(KEY, VolumeKind::Local, 0);
+    let mut hub = test_kit::new_guest("hub", state.definition(DB).kernel);
+    hub.settings.wanted = Wanted::Stopped;
+    hub.definition.volumes.extend([key.clone()]);
+    let change = test_kit::change_of(&state, DB, |it| it.volumes.extend([key]));
+    let creation = Draft::Create { guest: hub };
+    for draft in [&Draft::Change { change }, &creation] {
+        assert_fails(commit(operator, draft), Code::Forbidden);
+        assert_fails(commit(admin, draft), Code::Refused);
+    }
     submit(operator, Operation::Balance { on: false }).unwrap();
-    let guest = GuestId(admin.with_key_volume(|it| submit(it, creation)).unwrap());
+    let guest = GuestId(admin.with_key_volume(|it| commit(it, &creation)).unwrap());
     assert_fails(
         operator.propose(Operation::DeleteGuest { guest }),
         Code::Forbidden,

@@ -39,17 +39,7 @@ fn apply_leaves_a_guest_of_kubernetes_alone_until_it_is_released() {
 
     managed::release(&mut client, "db").unwrap();
     assert!(apply(&mut client, true).unwrap().unmanaged.is_empty());
-    assert_eq!(
-        client
-            .view()
-            .unwrap()
-            .state
-            .guest(DB)
-            .unwrap()
-            .spec
-            .memory_mib,
-        18
-    );
+    assert_eq!(client.view().unwrap().state.definition(DB).memory_mib, 18);
     assert_fails(managed::remove_guest(&mut client, "db"), Code::Conflict);
 }
 
@@ -81,14 +71,14 @@ fn a_guest_that_has_left_is_started_neither_by_an_old_order_nor_by_an_old_file()
 fn a_template_gets_neither_a_volume_nor_an_address_of_another_guest() {
     let rig = Rig::start();
     let client = &mut rig.connect();
-    let mac = client.view().unwrap().state.guest(DB).unwrap().spec.mac;
+    let mac = client.view().unwrap().state.definition(DB).nics[0].mac;
     let templates = [
         (
             request!("memory": "64Mi", "disks": [{ "name": "a", "volume": "store", "readOnly": true }]),
             "files",
         ),
         (
-            request!("memory": "64Mi", "nics": [{ "mac": hearth_pack::written(&mac) }]),
+            request!("memory": "64Mi", "nics": [{ "mac": hearth_pack::written(&mac.octets()) }]),
             "db",
         ),
     ];

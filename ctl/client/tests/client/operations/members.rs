@@ -18,7 +18,7 @@ disk = [{ volume = 'root', template = 'base' }]
 /// Clones new members' volumes, as their boards would.
 fn provide_volumes(rig: &Rig) {
     let state = Box::new(rig.fake.cluster.lock().state().clone());
-    for volume in state.volumes.all().filter(|it| it.name.starts_with("web-")) {
+    for volume in state.volumes().filter(|it| it.name.starts_with("web-")) {
         rig.put(volume.board.at(), &volume.name, "base", 1);
     }
     rig.fake.cluster.sleep(std::time::Duration::from_secs(3));

@@ -64,7 +64,7 @@ fn apply_sets_changes_and_removes_them_without_a_restart() {
 }
 
 #[test]
-fn packages_successors_clones_and_new_groups_have_them() {
+fn packages_changed_guests_clones_and_new_groups_have_them() {
     let rig = Rig::founded_with(&format!("{GROUP}{KEYS}"));
     let client = &mut rig.connect();
     assert_eq!(applied(client), [""; 0]);
@@ -92,7 +92,7 @@ fn a_policy_is_set_while_a_board_is_off() {
     );
     apply(client, false).unwrap();
     let state = client.view().unwrap().state;
-    assert_eq!(state.guest(DB).unwrap().spec.priority, 7);
+    assert_eq!(state.guest(DB).unwrap().settings.priority, 7);
     assert_eq!(state.guest_policy(DB).failover_delay_ms, 5_000);
 }
 

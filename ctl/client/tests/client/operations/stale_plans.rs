@@ -139,7 +139,7 @@ fn replace_group(_: &Rig, client: &mut Client) {
     run(plan_apply(client, request!("wait": false)), client);
 }
 
-/// Makes more happen than the cluster remembers, so that nobody can tell whether a service has been replaced.
+/// Makes more events happen than the cluster remembers.
 fn flood_events(rig: &Rig, client: &mut Client) {
     let guest = FILES;
     for wanted in [Wanted::Stopped, Wanted::Running].repeat(cluster_proto::limits::EVENTS / 2) {
@@ -208,8 +208,6 @@ table! {
         |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "stop")), replace_db;
     stop_of_a_started_guest: [stop_db],
         |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "stop")), start_db;
-    deletion_of_a_service_after_too_many_events: [add_service],
-        |_, it| services::plan_delete(it, "www"), flood_events;
     restart_of_a_replaced_guest: [],
         |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "restart")), replace_db;
     restart_of_a_started_guest: [stop_db],
@@ -283,6 +281,17 @@ fn apply_restarts_no_guest_that_has_replaced_the_planned_one() {
         replace_db(rig, client);
         rig.edit("memory = 16", "memory = 24");
     });
+}
+
+#[test]
+fn a_plan_for_a_service_outlasts_any_number_of_events() {
+    let rig = &Rig::start();
+    let client = &mut rig.connect();
+    add_service(rig, client);
+    let plan = services::plan_delete(client, "www");
+    flood_events(rig, client);
+    run(plan, client);
+    assert_eq!(client.view().unwrap().state.services().count(), 0);
 }
 
 #[test]

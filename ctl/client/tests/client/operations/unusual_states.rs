@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
 use hearth_client::volumes::{plan_copies, plan_create, plan_move};
 use hearth_client::{Client, Code, Plan as _, status};
 use test_boards::Io;
 
-use super::real_boards::RealBoards;
+use super::real_boards::{RealBoards, blank_disk};
 use super::rig::*;
 
 const DB_TABLE: &str = "\
@@ -126,7 +126,7 @@ fn a_new_guest_passes_over_a_board_that_is_off() {
 }
 
 #[test]
-fn apply_takes_the_successor_of_an_interrupted_run_for_its_guests_own() {
+fn a_guest_whose_copies_have_moved_gains_a_volume() {
     let (rig, mut client) = start();
     let request = request!("guest": "db", "to": "gamma", "wait": "unlimited");
     plan_move(&mut client, request)
@@ -138,22 +138,7 @@ fn apply_takes_the_successor_of_an_interrupted_run_for_its_guests_own() {
         "replace_after = 10 }",
         "replace_after = 10 }, { volume = 'logs', size = 1, copies = 2 }",
     );
-    // The run has ended before it could link the successor, whose copies are still on the default boards.
     let client = &mut client;
-    let state = client.view().unwrap().state;
-    let mut spec = state.guest(DB).unwrap().spec.clone();
-    (spec.name, spec.wanted) = ("db.next".try_into().unwrap(), Wanted::Stopped);
-    rig.submit(Operation::CreateGuest { spec });
-    for name in ["data", "logs"] {
-        let mut volume = state.volumes_of(DB).next().unwrap().clone();
-        (volume.guest, volume.name) = (GuestId(1), name.try_into().unwrap());
-        rig.submit(Operation::CreateVolume { volume });
-    }
-    assert_eq!(
-        client.view().unwrap().state.volumes_of(GuestId(1)).count(),
-        2
-    );
-    assert_eq!(troubles(client), "");
     apply(client, true).unwrap();
     assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 2);
 }
@@ -174,13 +159,49 @@ fn a_pending_disk_that_only_the_owner_has_does_not_prevent_a_failover() {
     rig.power(owner, false);
     rig.boards(|it| it.sleep(REBUILD));
     assert_eq!(rig.boards(|it| it.owner("db")), Some(other));
-    assert!(client.view().unwrap().state.successor(DB).is_some());
+    assert!(client.view().unwrap().state.pending(DB).is_some());
 
     rig.want(DB, Wanted::Stopped);
     rig.want(DB, Wanted::Running);
     assert_eq!(rig.boards(|it| it.owner("db")), Some(other));
     apply(&mut client, true).unwrap();
     assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 2);
+}
+
+#[test]
+fn a_pending_disk_that_was_lost_with_a_card_does_not_prevent_a_failover() {
+    let (rig, mut client) = start();
+    let owner = rig.boards(|it| it.owner("db")).unwrap();
+    let other = ALPHA + BETA - owner;
+    let disk = "{ volume = 'logs', size = 1, copies = 2, replace_after = 600 }";
+    rig.edit("= 10 }", &format!("= 600 }}, {disk}"));
+    apply(&mut client, false).unwrap();
+    rig.power(other, false);
+    rig.boards(|it| it.replace_disk(other, blank_disk()));
+    rig.power(other, true);
+    rig.boards(|it| it.sleep(REBUILD));
+    rig.power(owner, false);
+    rig.boards(|it| it.sleep(REBUILD));
+    assert_eq!(rig.boards(|it| it.owner("db")), Some(other));
+    assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 1);
+
+    apply(&mut client, true).unwrap();
+    assert!(rig.runs(DB));
+    assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 2);
+}
+
+#[test]
+fn a_stop_does_not_put_a_withdrawn_change_into_effect() {
+    for (memory, expected_mib) in [("memory = 16", 16), ("memory = 20", 20)] {
+        let (rig, mut client) = start();
+        rig.edit("memory = 16", "memory = 18");
+        apply(&mut client, false).unwrap();
+        rig.edit("memory = 18", &format!("{memory}\nwanted = 'stopped'"));
+        apply(&mut client, false).unwrap();
+        let view = client.view().unwrap();
+        assert!(!view.is_owned(DB) && view.state.pending(DB).is_none());
+        assert_eq!(view.state.definition(DB).memory_mib, expected_mib);
+    }
 }
 
 #[test]

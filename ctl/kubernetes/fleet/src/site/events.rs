@@ -40,8 +40,7 @@ impl EventFilter {
     /// status tells of that.
     pub fn pass(&mut self, record: &EventRecord, regarding: Reference, now: Now) -> Option<Event> {
         let what = record.what.as_str();
-        // While a guest is being made, its name has a suffix.
-        let guest = record.guest.as_ref().and_then(|it| it.split('.').next());
+        let guest = record.guest.as_deref();
         if what == "created" {
             self.new_guests.extend(guest.map(String::from));
         }

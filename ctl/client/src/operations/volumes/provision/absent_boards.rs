@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::state::types::{Operation, VolumeKind};
+use cluster_proto::state::types::{Definition, Operation, VolumeKind};
 use hearth_pack::FullClusterState;
 
 use super::survey::Survey;
 use super::types::Configured;
-use crate::cluster::submit::submit;
+use crate::cluster::submit::{redefine, submit};
 use crate::operations::guests::past_runs::may_have_run;
-use crate::operations::replicas::{board_names, names_of, undecided};
+use crate::operations::replicas::{board_names, names_in, undecided};
 use crate::operations::volumes::disks::disks;
 use crate::plan::executor::refusal;
-use crate::{Client, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 impl Survey<'_> {
     /// The boards on which a volume has to be now. Of its `boards`, those that do not answer can get a guest's further
@@ -59,6 +59,15 @@ impl Survey<'_> {
         Ok(boards - silent)
     }
 
+    /// Notes that `boards` have what `source` has under that name, or a volume that is made anew if there is none. That
+    /// counts only if the volume was created for its guest, and `source` is known to have that one.
+    pub(super) fn note_provided(&mut self, name: &str, source: BoardSet, boards: BoardSet) {
+        let known = self.found.created_on.get_mut(name);
+        if let Some(known) = known.filter(|it| source.is_empty() || !(**it & source).is_empty()) {
+            *known = *known | boards;
+        }
+    }
+
     fn unreachable(&self, volume: &Configured, guest: GuestId, silent: BoardSet) -> Error {
         let mut why = format!(
             "the volume {} would be on {}, which does not answer or has no disk: see `hearth volume list`",
@@ -76,56 +85,105 @@ impl Survey<'_> {
     }
 }
 
-/// The replicated volumes that a guest would gain from its `successor`.
-fn gained(
-    state: &FullClusterState,
-    guest: GuestId,
-    successor: GuestId,
-) -> impl Iterator<Item = &str> {
-    let names = state.replicated(successor).map(|it| it.name.as_str());
-    names.filter(move |name| state.replicated(guest).all(|it| it.name != *name))
-}
-
 /// The boards that are recorded to have the volumes which pending changes add, by volume.
 pub(super) fn pending_volumes(state: &FullClusterState) -> BTreeMap<String, BoardSet> {
-    let pairs = state
+    let recorded = state
         .guests()
-        .filter_map(|it| Some((it.0, state.successor(it.0)?)));
-    let volumes = pairs.flat_map(|(guest, successor)| {
-        gained(state, guest, successor).map(move |it| (it.to_owned(), state.provided_on(successor)))
+        .filter_map(|it| Some((it.0, state.provided_on(it.0)?)));
+    let volumes = recorded.flat_map(|(guest, boards)| {
+        state
+            .gained_volumes(guest)
+            .map(move |it| (it.name.to_string(), boards))
     });
     volumes.collect()
 }
 
-/// Tells the cluster which boards have the volumes of a guest's `successor`. When the change takes effect, which may be
-/// in a failover, the guest would otherwise wait for all its boards to learn which copy is the newest.
+/// The boards that have all volumes of a guest's `next` definition, if that changes its set. When the change takes
+/// effect, which may be in a failover, the guest would otherwise wait for all its boards to learn which copy is the
+/// newest.
 ///
 /// The guest may then start on any of these boards, and overwrites the other copies. So a board counts only if each
 /// further volume was `created_on` it.
-pub fn record_provided(
+pub fn provided_boards(
     client: &mut Client,
-    (guest, successor): (GuestId, GuestId),
+    view: &ClusterView,
+    (guest, next): (GuestId, &Definition),
     created_on: &BTreeMap<String, BoardSet>,
-) -> Result<()> {
-    let view = client.view()?;
-    let (state, names) = (&view.state, names_of(&view.state, successor));
-    let Some((set, _)) = state.replicas(guest).zip(state.replicas(successor)) else {
-        return Ok(());
+) -> Result<Option<BoardSet>> {
+    let (present, names) = (view.state.definition(guest), names_in(next));
+    let changes_set =
+        next.shares_volume(present, VolumeKind::Replicated) && names != names_in(present);
+    let Some(set) = view.state.replicas(guest).filter(|_| changes_set) else {
+        return Ok(None);
     };
-    if names == names_of(state, guest) {
-        return Ok(());
-    }
-    let disks = disks(client, &view, &Vec::from_iter(set.boards.iter()))?;
+    let complete = boards_with(client, view, set.boards, next)?;
+    let gained = next
+        .replicated()
+        .filter(|new| present.replicated().all(|it| it.name != new.name));
+    let boards = gained.fold(complete, |boards, it| {
+        boards
+            & created_on
+                .get(it.name.as_str())
+                .copied()
+                .unwrap_or_default()
+    });
+    Ok(Some(boards).filter(|it| !it.is_empty()))
+}
+
+/// Those of `boards` whose disks have all replicated volumes of a definition.
+fn boards_with(
+    client: &mut Client,
+    view: &ClusterView,
+    boards: BoardSet,
+    definition: &Definition,
+) -> Result<BoardSet> {
+    let (names, disks) = (
+        names_in(definition),
+        disks(client, view, &Vec::from_iter(boards.iter()))?,
+    );
     let complete = disks
         .iter()
         .filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
-    let complete: BoardSet = complete.map(|it| it.0).collect();
-    let boards = gained(state, guest, successor).fold(complete, |boards, name| {
-        boards & created_on.get(name).copied().unwrap_or(BoardSet(0))
-    });
-    if !(boards - state.provided_on(successor)).is_empty() {
-        let guest = successor;
-        submit(client, Operation::ProvideVolumes { guest, boards })?;
+    Ok(complete.map(|it| it.0).collect())
+}
+
+/// Tells the cluster if further boards have the volumes of a guest's pending change by now.
+pub fn record_provided(
+    client: &mut Client,
+    guest: GuestId,
+    created_on: &BTreeMap<String, BoardSet>,
+) -> Result<()> {
+    let view = client.view()?;
+    let Some((present, next)) = view.state.guest(guest).zip(view.state.pending(guest)) else {
+        return Ok(());
+    };
+    let Some(boards) = provided_boards(client, &view, (guest, next), created_on)? else {
+        // The recorded copies are lost, and nothing is known of those that were made since. The disks must decide.
+        if view
+            .state
+            .provided_on(guest)
+            .is_some_and(|it| it.is_empty())
+            && !boards_with(client, &view, present.replicas.boards, next)?.is_empty()
+        {
+            redefine(client, &view, guest, |it| it.clone_from(next))?;
+        }
+        return Ok(());
+    };
+    if !view
+        .state
+        .provided_on(guest)
+        .unwrap_or_default()
+        .covers(boards)
+    {
+        let expected = present.revision;
+        submit(
+            client,
+            Operation::ProvideVolumes {
+                guest,
+                expected,
+                boards,
+            },
+        )?;
     }
     Ok(())
 }

@@ -7,9 +7,9 @@ use hearth_pack::digest;
 use storage::VolumeName;
 
 use super::missing::Origin;
-use super::survey::{Survey, real_guest};
+use super::survey::Survey;
 use super::types::{Compared, Configured, volume_of};
-use crate::operations::replicas::{board_names, is_read_only};
+use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::temporary::to_temporary;
 use crate::plan::executor::refusal;
@@ -53,9 +53,7 @@ impl<'a> Survey<'a> {
             return Err(refusal(Code::Busy, why));
         }
         let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
-        let successor = volume.id.and_then(|it| self.view.state.successor(it));
-        let is_pending =
-            successor.is_some_and(|it| volume_of(&self.view.state, it, name).is_some());
+        let is_pending = !self.pending_copies(volume).is_empty();
         if !silent.is_empty() && !is_pending {
             return Err(refusal(
                 Code::Unreachable,
@@ -79,6 +77,7 @@ impl<'a> Survey<'a> {
                 ),
             ));
         }
+        self.note_provided(name.as_str(), holders, holders);
         let instead = match volume.origin() {
             Some(Origin::Template(_)) => ", not a new one from its template",
             Some(Origin::Zeros) => ", not an empty one",
@@ -109,7 +108,7 @@ impl<'a> Survey<'a> {
         boards: BoardSet,
     ) -> Result<BoardSet> {
         let (name, guest, state) = (&volume.name, &volume.guest, &self.view.state);
-        let from = self.view.guest_name(real_guest(state, former.guest));
+        let from = self.view.guest_name(former.guest);
         let existing = self.size_and_boards(state.boards_of(former), name);
         if state.boards_of(former) != boards {
             return Err(refusal(
@@ -133,10 +132,10 @@ impl<'a> Survey<'a> {
         let state = &self.view.state;
         let is_others = |it: &&Volume| {
             it.name == volume.name.as_str()
-                && Some(real_guest(state, it.guest)) != volume.id
+                && Some(it.guest) != volume.id
                 && !(state.boards_of(it) & boards).is_empty()
         };
-        state.volumes.iter().flatten().filter(is_others).collect()
+        state.all_volumes().filter(is_others).collect()
     }
 
     /// Refuses a volume that another guest keeps on one of `boards`, unless both only read it.
@@ -145,7 +144,7 @@ impl<'a> Survey<'a> {
         // A board lets one guest at a time use a volume. Only what earlier releases accept may still share one.
         let can_share = |other: &Volume| {
             volume.read_only
-                && is_read_only(state, other)
+                && other.read_only
                 && other.kind == VolumeKind::Local
                 && volume.boot == BootMethod::Kernel
                 && !state.machine_options(other.guest).has_firmware()
@@ -158,7 +157,7 @@ impl<'a> Survey<'a> {
                 format!(
                     "the volume {name} ({}) belongs to guest {}: give guest {} a `volume` of another name",
                     self.size_and_boards(state.boards_of(other), name),
-                    self.view.guest_name(real_guest(state, other.guest)),
+                    self.view.guest_name(other.guest),
                     volume.guest
                 ),
             )),
@@ -169,7 +168,12 @@ impl<'a> Survey<'a> {
     fn pending_copies(&self, volume: &Configured) -> BoardSet {
         let (state, name) = (&self.view.state, &volume.name);
         let guest = volume.id.filter(|it| volume_of(state, *it, name).is_none());
-        let pending = guest.and_then(|it| volume_of(state, state.successor(it)?, name));
+        let pending = guest.and_then(|it| {
+            state
+                .pending(it)?
+                .stored()
+                .find(|it| it.name == name.as_str())
+        });
         pending.map_or(BoardSet(0), |it| state.boards_of(it))
     }
 

@@ -25,7 +25,7 @@ use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
 
-pub use absent_boards::record_provided;
+pub use absent_boards::{provided_boards, record_provided};
 pub use missing::{
     Growth, Missing, create_missing, grow_to_size, place_replicas, replace_overwritten,
 };
@@ -42,7 +42,7 @@ pub fn survey(
     scope: Scope,
     compared: &[Compared],
 ) -> Result<Provision> {
-    let mut present = view.state.volumes.iter().flatten();
+    let mut present = view.state.all_volumes();
     if configured.is_empty() && present.all(|it| it.kind == VolumeKind::Ephemeral) {
         return Ok(Provision::default());
     }

@@ -99,7 +99,7 @@ impl<'a> Survey<'a> {
         let names = state.replicated(guest).map(|it| it.name.as_str());
         let is_unchanged = names.eq(all.iter().map(|it| it.name.as_str()))
             && (set.first, set.boards.len()) == (all[0].home, all[0].copies)
-            && state.guest(guest)?.spec.allowed == all[0].allowed;
+            && state.guest(guest)?.settings.allowed == all[0].allowed;
         // Guests on different boards may use one name for different volumes.
         let is_unique = |volume: &&Configured| {
             self.other_users(volume, state.board_set()).is_empty()
@@ -231,7 +231,11 @@ impl<'a> Survey<'a> {
     /// The boards of the replicas that the guest gets at its next start.
     pub(super) fn pending_boards(&self, volume: &Configured) -> Option<BoardSet> {
         let state = &self.view.state;
-        Some(state.replicas(state.successor(volume.id?)?)?.boards)
+        Some(
+            state
+                .replica_plan(volume.id?, state.pending(volume.id?)?)?
+                .boards,
+        )
     }
 
     /// Adds the best boards with a suitable disk to `kept`, up to the volume's number of copies.
@@ -266,8 +270,12 @@ impl<'a> Survey<'a> {
             .guests()
             .map(|it| it.0)
             .filter(|it| Some(*it) != guest);
-        let sets =
-            others.filter_map(|it| self.planned_boards(it).or(Some(state.replicas(it)?.boards)));
+        let sets = others.filter_map(|it| {
+            let plan = state
+                .definitions_of(it)
+                .find_map(|own| state.replica_plan(it, own));
+            self.planned_boards(it).or(Some(plan?.boards))
+        });
         let planned = self.found.placements.values().map(|it| it.all);
         let sets = sets.chain(planned.filter(|it| it.len() > 1));
         sets.filter(|it| it.has(board)).count() < BOARD_REPLICAS

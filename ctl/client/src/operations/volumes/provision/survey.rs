@@ -2,12 +2,11 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Manager, Volume, VolumeKind};
-use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
+use hearth_pack::{ImageSource, Size, VolumeOrigin};
 use storage::VolumeName;
 
 use super::missing::{Missing, Origin, Overwritten, has_unused_data};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
-use crate::cluster::connection::{SUCCESSOR_SUFFIX, successor_name};
 use crate::cluster::words::listed;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, holds_image, restore_advice};
@@ -93,7 +92,7 @@ impl Survey<'_> {
 
     /// Whether the configuration takes a volume away from its guest.
     pub fn is_released(&self, volume: &Volume) -> bool {
-        let guest = real_guest(&self.view.state, volume.guest);
+        let guest = volume.guest;
         let is_its = |it: &Configured| it.id == Some(guest);
         let is_managed =
             self.view.state.manager(guest) == Manager::File || self.configured.iter().any(is_its);
@@ -306,7 +305,10 @@ impl Survey<'_> {
             return Ok(());
         }
         match self.check_missing(volume, missing, origin, holder) {
-            Ok(new) => self.found.new.push(new),
+            Ok(new) => {
+                self.found.new.push(new);
+                self.note_provided(name.as_str(), holder.into_iter().collect(), missing);
+            }
             // A template can be added only once the cluster is up, so its first guests have to wait for it.
             Err(error) if error.code == Code::NotFound && present.is_some() => {
                 self.found.notes.push(format!(
@@ -390,7 +392,7 @@ impl Survey<'_> {
     /// Says what becomes of the volumes that no guest has afterwards.
     pub fn note_released(&mut self) {
         let state = &self.view.state;
-        for volume in state.volumes.iter().flatten() {
+        for volume in state.volumes() {
             // A container's image holds no data, and is removed.
             let Some(name) = VolumeName::new(&volume.name).filter(|_| !holds_image(state, volume))
             else {
@@ -399,31 +401,15 @@ impl Survey<'_> {
             let boards = self.holders(state.boards_of(volume), &name);
             let takes = |it: &Configured| it.name == name && !(it.boards & boards).is_empty();
             let is_unused = self.is_released(volume) && !self.configured.iter().any(takes);
-            if is_unused && !boards.is_empty() && real_guest(state, volume.guest) == volume.guest {
+            if is_unused && !boards.is_empty() {
                 let text = format!(
                     "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
                     self.view.guest_name(volume.guest),
                     self.size_and_boards(state.boards_of(volume), &name)
                 );
-                let pending = state.successor(volume.guest).map(|_| volume.guest);
+                let pending = state.pending(volume.guest).map(|_| volume.guest);
                 self.effect(&name, pending, &text);
             }
         }
     }
-}
-
-/// If `id` is the successor of a guest, returns that guest; otherwise `id`. An interrupted run may have left one that
-/// only its name ties to the guest.
-pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
-    let name = state.guest(id).map_or("", |it| it.spec.name.as_str());
-    if !name.ends_with(SUCCESSOR_SUFFIX) {
-        return id;
-    }
-    let linked = state.guests().find(|it| state.successor(it.0) == Some(id));
-    let named = || {
-        state
-            .guests()
-            .find(|it| it.0 != id && successor_name(&it.2.spec.name) == name)
-    };
-    linked.or_else(named).map_or(id, |it| it.0)
 }

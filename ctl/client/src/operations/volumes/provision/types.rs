@@ -251,8 +251,6 @@ pub fn volume_of<'a>(
     guest: GuestId,
     name: &VolumeName,
 ) -> Option<&'a Volume> {
-    let mut volumes = state.volumes.iter().flatten();
-    volumes.find(|it| {
-        it.guest == guest && it.kind != VolumeKind::Ephemeral && it.name == name.as_str()
-    })
+    let mut volumes = state.definition(guest).stored();
+    volumes.find(|it| it.name == name.as_str())
 }

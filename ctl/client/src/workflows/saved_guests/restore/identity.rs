@@ -3,14 +3,13 @@
 //! in the cluster state therefore takes those of the file. The same goes for its firmware, its seed and its UUID.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Operation, Volume, VolumeKind, Wanted};
+use cluster_proto::manifest::Mac;
+use cluster_proto::state::types::{Definition, SEED_SERIAL};
 use hearth_pack::{digest, written};
 
-use super::matching::device_spec;
-use crate::cluster::connection::successor_name;
-use crate::cluster::submit::submit;
+use crate::cluster::submit::redefine;
 use crate::cluster::words::listed;
-use crate::operations::firmware::{BootImages, is_seed, pins};
+use crate::operations::firmware::{BootImages, pins};
 use crate::operations::lock::{addresses, read_or_rebuild};
 use crate::plan::executor::refusal;
 use crate::plan::loss::{Loss, LossKind};
@@ -34,7 +33,7 @@ impl Identity {
 
     /// What a guest would give up for this. Its images are read now, because boards drop those that no guest needs.
     pub fn replaced(&self, client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Self> {
-        let boot = match self.boot_differences(view, id).is_empty() {
+        let boot = match self.boot_differences(view.state.definition(id)).is_empty() {
             true => None,
             false => match BootImages::download(client, view, id) {
                 Err(error) if error.code == Code::NotFound => None,
@@ -47,35 +46,33 @@ impl Identity {
         })
     }
 
-    fn boot_differences(&self, view: &ClusterView, id: GuestId) -> Vec<String> {
+    fn boot_differences(&self, definition: &Definition) -> Vec<String> {
         self.boot
             .iter()
-            .flat_map(|it| it.differences(&view.state, id))
+            .flat_map(|it| it.differences(definition))
             .collect()
     }
 
     /// Whether a guest has it, as far as the cluster state lists its NICs.
     pub fn is_of(&self, view: &ClusterView, id: GuestId) -> bool {
         let mut pairs = addresses(&view.state, id).into_iter().zip(&self.addresses);
-        pairs.all(|(one, other)| one == *other) && self.boot_differences(view, id).is_empty()
+        pairs.all(|(one, other)| one == *other)
+            && self.boot_differences(view.state.definition(id)).is_empty()
     }
 
     /// What a guest loses by taking it. Fails if it is another guest's, or if a group's member would have to change.
     pub fn losses(&self, view: &ClusterView, id: GuestId) -> Result<Vec<Loss>> {
         let (state, name) = (&view.state, view.guest_name(id));
-        let newest = state.successor(id).unwrap_or(id);
         let mut losses = address_losses(view, id, &self.addresses)?;
-        let parts = self.boot_differences(view, newest);
+        let parts = self.boot_differences(state.newest_definition(id));
         let Some(boot) = self.boot.as_ref().filter(|_| !parts.is_empty()) else {
             return Ok(losses);
         };
-        let mut others = state.guests().filter(|it| it.0 != id && it.0 != newest);
-        if let Some((.., other)) =
-            others.find(|it| state.machine_options(it.0).uuid == boot.machine.uuid)
-        {
+        let mut others = state.all_definitions().filter(|it| it.0 != id);
+        if let Some((other, _)) = others.find(|it| it.1.machine.uuid == boot.machine.uuid) {
             let why = format!(
                 "the saved guest has the UUID of {}, not of {name}: it is not the same guest",
-                other.spec.name
+                view.guest_name(other)
             );
             return Err(refusal(Code::Conflict, why));
         }
@@ -93,21 +90,20 @@ impl Identity {
 /// since the file is then probably that guest's, or if a group's member would need other addresses.
 fn address_losses(view: &ClusterView, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<Loss>> {
     let (state, name) = (&view.state, view.guest_name(id));
-    let newest = state.successor(id).unwrap_or(id);
-    for (other, ..) in state.guests().filter(|it| it.0 != id && it.0 != newest) {
-        if let Some(taken) = addresses(state, other).iter().find(|it| saved.contains(it)) {
+    for (other, definition) in state.all_definitions().filter(|it| it.0 != id) {
+        if let Some(taken) = definition.macs().find(|it| saved.contains(it)) {
             return Err(refusal(
                 Code::Conflict,
                 format!(
                     "the saved guest has the Ethernet address {}, which is that of {}, not of \
                      {name}: it is not the same guest",
-                    written(taken),
+                    written(&taken),
                     view.guest_name(other)
                 ),
             ));
         }
     }
-    let pairs = addresses(state, newest).into_iter().zip(saved);
+    let pairs = state.newest_definition(id).macs().zip(saved);
     let changed = pairs.filter(|(now, saved)| now != *saved);
     let loss = |(now, saved): ([u8; 6], &[u8; 6])| {
         let (now, saved) = (written(&now), written(saved));
@@ -131,7 +127,7 @@ fn member_cannot_take(name: &str, what: &str) -> Error {
     refusal(Code::Conflict, why)
 }
 
-/// Gives a stopped guest this identity, by replacing it with a guest that differs in nothing else.
+/// Gives a stopped guest this identity.
 pub fn set(client: &mut Client, guest: GuestId, wanted: &Identity) -> Result<()> {
     let view = client.view()?;
     let Some(present) = view.state.guest(guest) else {
@@ -140,77 +136,28 @@ pub fn set(client: &mut Client, guest: GuestId, wanted: &Identity) -> Result<()>
     // Even the images that it has already may be lost, after a power cut.
     if let Some(boot) = &wanted.boot {
         let images = boot.images();
-        upload_images(client, &view, &present.spec, &Vec::from_iter(&images))?;
+        upload_images(client, &view, present.into(), &Vec::from_iter(&images))?;
     }
     if wanted.is_of(&view, guest) {
         return Ok(());
     }
-    let mut spec = present.spec.clone();
-    let name = successor_name(&spec.name);
-    if let Ok(leftover) = view.guest_named(&name) {
-        submit(client, Operation::DeleteGuest { guest: leftover })?;
-    }
-    spec.mac = wanted.addresses.first().copied().unwrap_or_default();
-    spec.wanted = Wanted::Stopped;
-    let mut machine = view.state.machine_options(guest);
-    if let Some(boot) = &wanted.boot {
-        (spec.kernel, machine.uuid) = (digest(&boot.firmware).0, boot.machine.uuid);
-    }
-    spec.name = name.as_str().try_into().unwrap_or_default();
-    let by = GuestId(submit(client, Operation::create_guest(spec, machine))?);
-    let replaced = replace(client, &view, guest, by, wanted);
-    if replaced.is_err() {
-        // This may fail for the same reason; the next attempt then removes the leftover.
-        let _ = submit(client, Operation::DeleteGuest { guest: by });
-    }
-    replaced
-}
-
-/// Gives `by` the disks and devices of `guest`, with the `wanted` seed and further addresses, and swaps it in.
-fn replace(
-    client: &mut Client,
-    view: &ClusterView,
-    guest: GuestId,
-    by: GuestId,
-    wanted: &Identity,
-) -> Result<()> {
-    let volumes = view.state.volumes.iter().flatten();
-    for volume in volumes.filter(|it| it.guest == guest) {
-        // A local volume that has moved is still configured with its first board.
-        let home = view.state.extensions[guest.at()].described_home;
-        let home = home.filter(|_| volume.kind == VolumeKind::Local);
-        let boot = wanted
-            .boot
-            .as_ref()
-            .filter(|_| is_seed(&view.state, volume));
-        let volume = Volume {
-            image: boot.map_or(volume.image, |it| digest(&it.seed).0),
-            guest: by,
-            board: home.unwrap_or(volume.board),
-            ..volume.clone()
-        };
-        submit(client, Operation::CreateVolume { volume })?;
-    }
-    let unknown =
-        || Code::Unreachable.error("no board reports which devices the guest has: try again");
-    let mut devices = device_spec(client, view, guest)?.ok_or_else(unknown)?;
-    devices.cards = wanted.addresses.iter().skip(1).copied().collect();
-    submit(client, Operation::Equip { guest: by, devices })?;
-    let options = view.state.options[guest.at()].volumes.clone();
-    if !options.is_empty() {
-        submit(client, Operation::SetVolumeOptions { guest: by, options })?;
-    }
-    let configured = view.state.nic_addresses(guest);
-    if configured.iter().any(Option::is_some) {
-        let keep = Operation::SetAddresses {
-            guest: by,
-            addresses: configured.iter().cloned().collect(),
-            replaces: Some(guest),
-        };
-        submit(client, keep)?;
-    }
-    let now = false;
-    submit(client, Operation::Replace { guest, by, now }).map(drop)
+    let macs = wanted.addresses.iter().map(|it| Mac::new(*it));
+    let macs: Result<Vec<_>, _> = macs.collect();
+    let macs =
+        macs.map_err(|_| Code::Damaged.error("the saved guest has an invalid Ethernet address"))?;
+    redefine(client, &view, guest, |definition| {
+        for (nic, mac) in definition.nics.iter_mut().zip(macs) {
+            nic.mac = mac;
+        }
+        if let Some(boot) = &wanted.boot {
+            (definition.kernel, definition.machine.uuid) =
+                (digest(&boot.firmware).0, boot.machine.uuid);
+            let mut disks = definition.volumes.iter_mut().filter(|it| !it.is_stored());
+            if let Some(seed) = disks.find(|it| it.name == SEED_SERIAL) {
+                seed.image = digest(&boot.seed).0;
+            }
+        }
+    })
 }
 
 /// Records a guest's identity in the lock, so that `hearth apply` does not change it back.

@@ -5,22 +5,19 @@ use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict_in_class};
-use cluster_proto::state::types::{
-    BootMethod, Class, Denied, DeviceSpec, GuestSpec, MachineOptions, VolumeKind,
-};
+use cluster_proto::state::types::{BootMethod, Class, Definition, Denied, VolumeKind};
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
 use el2_hyp::record::header::{Header, VERSIONS};
-use hearth_pack::{FullClusterState, Size};
+use hearth_pack::Size;
 
-use crate::cluster::devices::ram_mib;
 use crate::cluster::words;
 use crate::operations::firmware::is_seed;
-use crate::operations::replicas::{names_of, verdict_text};
+use crate::operations::replicas::{names_in, verdict_text};
 use crate::operations::volumes::disks::hosts;
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::devices::SavedDisk;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{ClusterView, Code, Result};
 
 /// The cluster state has the sizes of disks in whole MiB, and a record in sectors of 512 bytes.
 pub const SECTORS_PER_MIB: u64 = 2048;
@@ -42,44 +39,19 @@ pub fn class(header: &Header) -> Class {
     }
 }
 
-/// A guest's device spec, if it can be found. If the cluster state has none, the packages of boards may.
-pub fn device_spec(
-    client: &mut Client,
-    view: &ClusterView,
-    id: GuestId,
-) -> Result<Option<DeviceSpec>> {
-    let mut device_spec = view.state.device_spec(id).cloned();
-    for board in hosts(view) {
-        if device_spec.is_none() && view.report(board).is_some() {
-            device_spec = client.device_spec(board, id)?;
-        }
-    }
-    Ok(device_spec)
-}
-
 /// Checks that guest `id` can take the file at `path` once it is stopped, and returns the file's disks with the serials
 /// that the guest has now. Its name, its disks' serials and its `Identity` may differ from the file's.
 pub fn check_matches(
-    client: &mut Client,
     view: &ClusterView,
     id: GuestId,
     contents: &Contents,
     path: &Path,
 ) -> Result<Vec<SavedDisk>> {
     // A change that waits for the guest's next start takes effect when it stops.
-    let pending = view.state.successor(id);
-    let newest = pending.unwrap_or(id);
-    let Some(guest) = view.state.guest(newest) else {
-        return Err(Code::NotFound.error("there is no such guest any more"));
-    };
-    let devices = device_spec(client, view, newest)?;
-    let mut differences = basic_differences(&view.state, newest, &guest.spec, contents);
-    // Without a device spec, these checks are left to the board that gets the file.
-    if let Some(devices) = &devices {
-        let machine = view.state.machine_options(newest);
-        differences.extend(device_differences(&guest.spec, machine, devices, contents));
-        differences.extend(disk_differences(&view.state, newest, devices, contents));
-    }
+    let (pending, newest) = (view.state.pending(id), view.state.newest_definition(id));
+    let mut differences = basic_differences(newest, contents);
+    differences.extend(device_differences(newest, contents));
+    differences.extend(disk_differences(newest, contents));
     if !differences.is_empty() {
         let pending = pending.map_or("", |_| ", with the change that waits for its next start");
         return Err(Code::Conflict.error(format!(
@@ -91,8 +63,7 @@ pub fn check_matches(
         )));
     }
     let mut disks = contents.devices.disks.clone();
-    let present = devices.iter().flat_map(|it| &it.disks);
-    for (saved, present) in disks.iter_mut().zip(present) {
+    for (saved, present) in disks.iter_mut().zip(&newest.volumes) {
         saved.serial = Serial::new(&present.serial);
     }
     Ok(disks)
@@ -102,13 +73,8 @@ fn difference<T: PartialEq + Display>(what: &str, saved: T, present: T) -> Optio
     (saved != present).then(|| format!("{what} is {saved} in the file and {present} now"))
 }
 
-/// The differences that the cluster state alone shows.
-fn basic_differences(
-    state: &FullClusterState,
-    id: GuestId,
-    spec: &GuestSpec,
-    contents: &Contents,
-) -> Vec<String> {
+/// How vCPUs, images and the list of volumes differ.
+fn basic_differences(definition: &Definition, contents: &Contents) -> Vec<String> {
     let image = |at: usize, present: &[u8; 32], what: &str| {
         let differs = contents.images.get(at) != Some(present);
         differs.then(|| format!("it was started from another {what}"))
@@ -116,34 +82,29 @@ fn basic_differences(
     let list = |names: Vec<String>| format!("[{}]", names.join(", "));
     let saved = list(contents.volumes.iter().map(|it| it.name.clone()).collect());
     let present = list(
-        names_of(state, id)
+        names_in(definition)
             .iter()
             .map(ToString::to_string)
             .collect(),
     );
     let differences = [
-        difference("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
-        image(0, &spec.kernel, "kernel").filter(|_| contents.boot.is_none()),
-        image(1, &spec.initrd, "initrd"),
+        difference("`vcpus`", contents.header.vcpus.into(), definition.vcpus),
+        image(0, &definition.kernel, "kernel").filter(|_| contents.boot.is_none()),
+        image(1, &definition.initrd, "initrd"),
         difference("the list of volumes", saved, present),
     ];
     differences.into_iter().flatten().collect()
 }
 
 /// How memory and devices differ.
-fn device_differences(
-    spec: &GuestSpec,
-    machine: MachineOptions,
-    devices: &DeviceSpec,
-    contents: &Contents,
-) -> Vec<String> {
+fn device_differences(definition: &Definition, contents: &Contents) -> Vec<String> {
     let (header, saved) = (&contents.header, &contents.devices);
-    let memory_mib = ram_mib(spec, machine, devices);
+    let (machine, memory_mib) = (definition.machine, definition.ram_mib());
     let [ram, memory] = [header.ram, u64::from(memory_mib) << 20].map(|it| Size(it).to_string());
-    let nics = usize::from(spec.mac != [0; 6]) + devices.cards.len();
-    let (profile, disks) = (&header.profile, devices.disks.len());
+    let nics = definition.nics.len();
+    let (profile, disks) = (&header.profile, definition.volumes.len());
     let has = |device| header.slots.contains(&device);
-    let (has_firmware, has_console) = (machine.has_firmware(), devices.virtio_console);
+    let (has_firmware, has_console) = (machine.has_firmware(), definition.virtio_console);
     let has_acpi = machine.boot == BootMethod::UefiAcpi;
     let has_pci = machine.bus.is_pci();
     // Only a guest with firmware is saved with its options.
@@ -153,7 +114,7 @@ fn device_differences(
         difference("the number of NICs", saved.addresses.len(), nics),
         difference("the number of disks", saved.disks.len(), disks),
         difference("`virtio_console`", has(DeviceId::Console), has_console),
-        difference("`entropy`", has(DeviceId::Entropy), devices.entropy),
+        difference("`entropy`", has(DeviceId::Entropy), definition.entropy),
         difference("starting by firmware", profile.has_firmware, has_firmware),
         difference("`acpi`", profile.has_acpi, has_acpi),
         difference("`virtio = \"pci\"`", profile.has_pci, has_pci),
@@ -166,22 +127,15 @@ fn device_differences(
 }
 
 /// How each saved disk differs from the guest's disk at the same position.
-fn disk_differences(
-    state: &FullClusterState,
-    id: GuestId,
-    device_spec: &DeviceSpec,
-    contents: &Contents,
-) -> Vec<String> {
+fn disk_differences(definition: &Definition, contents: &Contents) -> Vec<String> {
     let disks = &contents.devices.disks;
     let mut differences = Vec::new();
-    let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
-    let pairs = disks.iter().zip(&device_spec.disks);
-    for (at, ((saved, present), volume)) in pairs.zip(volumes).enumerate() {
-        let disk = format!("disk {}", present.serial);
+    for (at, (saved, volume)) in disks.iter().zip(&definition.volumes).enumerate() {
+        let disk = format!("disk {}", volume.serial);
         let key = format!("`read_only` of {disk}");
-        differences.push(difference(&key, saved.read_only, present.read_only));
+        differences.push(difference(&key, saved.read_only, volume.read_only));
         if contents.images.get(FIRST_DISK_DIGEST + at) != Some(&volume.image)
-            && !(is_seed(state, volume) && saved.serial == Serial::new(&present.serial))
+            && !(is_seed(definition, volume) && saved.serial == Serial::new(&volume.serial))
         {
             differences.push(Some(format!("{disk} was made from another image")));
         } else if volume.kind == VolumeKind::Ephemeral {

@@ -197,7 +197,7 @@ fn prepare<'a>(
                  ssh key if it had one"
     )))?;
     client.permit(view, id, Use::Copy)?;
-    let disks = check_matches(client, view, id, contents, &request.file)?;
+    let disks = check_matches(view, id, contents, &request.file)?;
     let identity = Identity::saved(contents).losses(view, id)?;
     let volumes = VolumeRestore::check(client, view, id, contents, &request.file, to)?;
     let class = class(&contents.header);
@@ -279,7 +279,7 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
     if losses.iter().any(is_identity) {
         identity::pin(client, id)?;
     }
-    if view.state.nic_addresses(id).iter().any(Option::is_some) {
+    if view.state.definition(id).addresses().next().is_some() {
         client.note(format!(
             "{guest} has the DHCP lease that it was saved with; if its `address` has \
              changed since, restart it"

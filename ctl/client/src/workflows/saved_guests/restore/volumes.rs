@@ -111,7 +111,7 @@ impl VolumeRestore {
             }
             let mut configured = view.state.volumes_of(guest);
             let is_configured_thin =
-                configured.any(|it| it.name == name.as_str() && view.state.is_thin(it));
+                configured.any(|it| it.name == name.as_str() && it.options.is_thin);
             let is_thin = disk.volume(&name).map_or(is_configured_thin, |it| it.thin);
             needed += if is_thin && !fits_whole {
                 let mut image = DiskImage::within(path, stored.from, stored.bytes)?;

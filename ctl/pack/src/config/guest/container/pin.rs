@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
+use cluster_proto::state::types::Definition;
 use hearth_init_protocol::settings::Settings;
 use serde::{Deserialize, Serialize};
 
@@ -50,23 +51,28 @@ pub struct KnownContainer {
 }
 
 impl ContainerPin {
-    /// The pin of a guest with these settings; `None` if its disks are not those that `container` expands into.
-    pub fn of(state: &FullClusterState, guest: GuestId, settings: &Settings) -> Option<Self> {
-        let spec = &state.guest(guest)?.spec;
-        let [data, image, _, ..] = Vec::from_iter(state.volumes_of(guest))[..] else {
+    /// The pin of a guest with this definition and these settings; `None` if its disks are not those that `container`
+    /// expands into.
+    pub fn of(
+        state: &FullClusterState,
+        guest: GuestId,
+        definition: &Definition,
+        settings: &Settings,
+    ) -> Option<Self> {
+        let [data, image, _, ..] = &definition.volumes[..] else {
             return None;
         };
         Some(Self {
             image: settings.reference.clone(),
             digest: settings.digest.clone(),
-            settings: Digest(*state.container_settings(guest)?).to_string(),
+            settings: Digest(*definition.container_settings()?).to_string(),
             volume: Some(data.name.to_string()),
             image_volume: Some(image.name.to_string()),
-            copies: Some(state.member_rules(guest)?.copies),
+            copies: Some(state.volume_rules(guest, definition)?.copies),
             runtime: Some(RuntimePin {
-                kernel: Digest(spec.kernel).to_string(),
-                initrd: Digest(spec.initrd).to_string(),
-                command_line: spec.command_line.to_string(),
+                kernel: Digest(definition.kernel).to_string(),
+                initrd: Digest(definition.initrd).to_string(),
+                command_line: definition.command_line.to_string(),
             }),
         })
     }
