@@ -211,11 +211,17 @@ impl Site {
         let datasets = [ALPHA, BETA, GAMMA].map(|board| self.rig.boards(|it| it.datasets(board)));
         let state = self.client.view().unwrap().state;
         let guests = Vec::from_iter(state.guests().map(|(id, _, guest)| {
-            format!(
-                "{guest:?} {:?} {:?}",
-                state.run_epoch(id),
-                state.backup_record(id)
-            )
+            // Boards change the keeper and the in-sync set by themselves.
+            let mut guest = guest.clone();
+            let (keeping, set) = (&mut guest.keeping, &mut guest.replicas);
+            (
+                keeping.keeper,
+                keeping.epochs,
+                keeping.revision,
+                keeping.refused,
+            ) = Default::default();
+            (set.generation, set.in_sync, set.sizes) = Default::default();
+            (guest, state.definition(id).clone(), state.run_epoch(id))
         }));
         let data = hearth_pack::digest(&self.bytes(ALPHA, "data")).to_string();
         (guests, datasets, data, self.backups("db"))
