@@ -32,7 +32,7 @@ const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= AREA_BYTES as u64);
 /// The journal is given up after this many failed attempts to make the same sectors durable.
 const MAX_FAILURES: u32 = 3;
 
-/// The board's journal. It does nothing before it is [opened](Self::open).
+/// The board's journal. It does nothing before it is opened.
 pub struct DiskJournal<D: 'static>(Mutex<Option<OpenJournal<D>>>);
 
 /// How far the sectors in the buffer have come.

@@ -3,17 +3,17 @@
 /// A rule. Tests have each broken, and demand that it is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A board has been short of cores for [`PATIENCE`](super::PATIENCE).
+    /// A board has been short of cores for [`SHORTAGE_DURATION`](super::SHORTAGE_DURATION).
     Patience,
     /// It is not short of them unless it is [so busy](super::BUSY).
     Busy,
     /// Nor unless somebody there [waits](super::WAITS).
     Waiting,
-    /// A guest that was moved, or whose move failed, is left alone for [`REST`](super::REST).
+    /// A guest that was moved, or whose move failed, is left alone for [`COOLDOWN`](super::COOLDOWN).
     Rest,
     /// It is moved [so often](crate::limits::MIGRATIONS_PER_DAY) in a day at most.
     MovesADay,
-    /// What a board said longer ago than [`FRESH`](super::FRESH) does not count.
+    /// What a board said longer ago than [`MAX_REPORT_AGE`](super::MAX_REPORT_AGE) does not count.
     Fresh,
     /// Nothing moves while a board or a voter is away, a board is drained or disarmed, or a guest is on its way.
     Calm,

@@ -11,7 +11,7 @@ record! {
     /// What the membership depends on. A board can take this over from a new package while it runs.
     #[derive(Copy)]
     PackageOutline {
-        /// The [digest](ClusterState::package_digest) of its initial state.
+        /// The [checksum](ClusterState::checksum) of its initial state.
         digest: u64,
         /// The configuration's number.
         edition: u32,

@@ -9,7 +9,7 @@
 //! `base + 2n`.** No write, power cut, rollback or restored card can make that false, so nothing ever has to be
 //! invalidated.
 //!
-//! The same entries prove that a copy has not [diverged](super::divergence).
+//! The same entries prove that a copy has not diverged.
 
 use core::cmp::Reverse;
 

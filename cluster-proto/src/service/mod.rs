@@ -241,7 +241,7 @@ tagged! {
         19 => Counted {
             /// Which guest's.
             guest: GuestId,
-            /// Its [`GuestNicCounters`](cards::GuestNicCounters), encoded; nothing if it does not run on this board.
+            /// Its [`GuestNicCounters`](nics::GuestNicCounters), encoded; nothing if it does not run on this board.
             cards: &'a [u8],
         },
         /// From a tool: which guests are suspended on this board?
@@ -279,7 +279,7 @@ tagged! {
         28 => AskCourses {},
         /// Answers [`AskCourses`](Self::AskCourses).
         29 => Courses {
-            /// [`Courses`](load::Courses), encoded.
+            /// [`LoadHistories`](load::LoadHistories), encoded.
             courses: &'a [u8],
         },
         /// From a tool: what was counted?
@@ -362,7 +362,7 @@ tagged! {
         49 => Unstarted {
             /// Which.
             guest: GuestId,
-            /// In [words](Unstarted), for an operator; none if it could when it last tried, or never did.
+            /// In [words](StartError), for an operator; none if it could when it last tried, or never did.
             why: &'a [u8],
         },
         /// From a tool: how warm is the board?

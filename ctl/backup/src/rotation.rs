@@ -37,7 +37,7 @@ pub struct PartVerified {
     pub since: u64,
 }
 
-/// Plans the verification that [is due](super::schedule::is_verification_due).
+/// Plans the verification that [is due](hearth_client::backup_schedule::is_verification_due).
 ///
 /// # Errors
 /// No repository is configured.

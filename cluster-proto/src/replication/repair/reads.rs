@@ -23,7 +23,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Reads one aligned block, verifies it, and repairs it if need be. [`finish_reads`](Self::finish_reads) answers.
     ///
     /// # Panics
-    /// If there is no [room](Self::has_room), or `block` is not a block.
+    /// If its queue is full, or `block` is not a block.
     pub fn read_verified(&mut self, block: SectorRange, token: u32) {
         assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
         self.push_read(block, None, Some(token));

@@ -3,7 +3,7 @@
 //! [`open`] brings up the card (`identify` says how); then requests are done one after the other,
 //! each by one or more commands of many blocks. What follows is decided when the controller's interrupt comes: nobody
 //! waits for the card. Only after an error, and to start an erase, are some short commands waited for. Where no
-//! interrupt says when to go on, [`SdCard::look_at`] does.
+//! interrupt says when to go on, `SdCard::look_at` does.
 //!
 //! **When a write is done.** The card has taken the data, says in its status (CMD13) that it is not busy any more,
 //! and has reported no error in any answer on the way. A card has no cache unless it is told to have one, which this
