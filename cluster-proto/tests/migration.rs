@@ -63,6 +63,7 @@ fn an_order_that_cannot_be_says_why() {
     assert_eq!(scene.migrate(None), refused(Denied::NoBoard));
     scene.fence(SOURCE);
     assert_eq!(scene.migrate(None), refused(Denied::NotRunning));
+    scene.order(Operation::Restart { guest: GUEST });
     scene.run_with_volume(VolumeKind::Local);
     assert_eq!(scene.migrate(None), refused(Denied::LocalVolume));
     assert_eq!(scene.moving(), None);

@@ -1,9 +1,8 @@
 //! The leader decides which boards are lost, and takes their guests away.
 
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span, StorageId};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Micros, Span, StorageId};
 use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT};
-use crate::placement::pinned_by_volume;
 use crate::state::types::{Command, Reason, ShutdownStage};
 use crate::wire::auth::Authenticator;
 
@@ -53,29 +52,46 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         away
     }
 
-    /// The command that lets the next guest fail over whose board has not returned within its `failover_delay`.
-    pub(super) fn next_delayed_failover(&self) -> Option<Command> {
+    /// The guests that wait for their fenced board only until another board can run them.
+    pub(super) fn overdue_guests(&self) -> GuestSet {
         let state = &self.cluster_state;
-        let (guest, epoch, _) = state.guests().find(|(id, _, guest)| {
-            let must_end = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
-            let may_end =
-                || self.has_waited_enough(*id, guest.owner) && !self.keeps_guests(guest.owner);
-            state.awaits_board(*id) && (must_end() || may_end())
-        })?;
-        Some(Command::Retire {
-            guest,
-            epoch,
-            reason: Reason::Silent,
-        })
+        let overdue = state.guests().filter(|(id, _, guest)| {
+            state.awaits_board(*id)
+                && self.outage.absent_for(guest.owner) >= state.failover_delay(*id)
+                && !self.keeps_guests(guest.owner)
+        });
+        overdue.map(|it| it.0).collect()
     }
 
-    /// True if the delay of a guest that waits for `owner` is over.
-    fn has_waited_enough(&self, guest: GuestId, owner: BoardId) -> bool {
+    /// The next waiting guest that must leave its board even if no other can run it.
+    pub(super) fn next_to_give_up(&self, overdue: GuestSet) -> Option<GuestId> {
         let state = &self.cluster_state;
-        let delay = state.failover_delay(guest);
-        // A guest with a local volume could start nowhere else, and would lose its memory for nothing.
-        let has_limit = delay.0 == 0 || pinned_by_volume(state, guest).is_none();
-        has_limit && self.outage.absent_for(owner) >= delay
+        let (guest, ..) = state.guests().find(|(id, _, guest)| {
+            let is_stopping = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
+            state.awaits_board(*id) && is_stopping()
+                || overdue.has(*id) && self.is_rebuild_due(*id, guest.owner)
+        })?;
+        Some(guest)
+    }
+
+    /// True if it is time for another board to take over the replica on a waiting guest's `owner`.
+    fn is_rebuild_due(&self, guest: GuestId, owner: BoardId) -> bool {
+        let state = &self.cluster_state;
+        let after_s = state
+            .replicas(guest)
+            .map_or(0, |it| it.rules.replace_after_s);
+        after_s != 0
+            && self.outage.absent_for(owner) >= Span::millis(u64::from(after_s) * 1_000)
+            && state.holds_up_rebuild(guest)
+    }
+
+    /// The command that takes a waiting guest from its fenced board.
+    pub(super) fn end_wait_command(&self, guest: GuestId) -> Command {
+        Command::Retire {
+            guest,
+            epoch: self.cluster_state.epoch(guest),
+            reason: Reason::Silent,
+        }
     }
 
     /// True if the guests of `board` must not fail over now, even though it seems lost.

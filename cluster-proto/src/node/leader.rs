@@ -190,11 +190,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         false
     }
 
-    /// Proposes the most urgent step: ending a failover delay, placing a guest, evacuating a drained board, or
+    /// Proposes the most urgent step: ending a guest's wait, placing a guest, evacuating a drained board, or
     /// assigning a standby. `away` are the boards that are lost but not fenced.
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
-        if let Some(command) = self.next_delayed_failover() {
-            self.propose(command, out);
+        let overdue = self.overdue_guests();
+        if let Some(guest) = self.next_to_give_up(overdue) {
+            self.propose(self.end_wait_command(guest), out);
             return;
         }
         if self.cluster_state.is_shutting_down() {
@@ -208,7 +209,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let mut pass = self.placement_pass.resume(self.cluster_state.index);
         let passed_over = pass.unplaceable;
-        let placement = self.next_placement(&mut pass, hints);
+        self.reset_replica_waits();
+        let placement = self.next_placement(&mut pass, overdue, hints);
         if pass.sweep.is_paused() {
             self.placement_pass = pass;
             return self.poll_leader_soon();
@@ -274,10 +276,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The command that gives the next waiting guest an owner, or preempts another guest for it; highest priority
     /// first. A board that is being cleared for one guest takes none of lower priority, or the preemption would never
-    /// end.
+    /// end. An `overdue` guest first leaves its fenced board, once there is another for it.
     fn next_placement(
         &mut self,
         pass: &mut PlacementPass,
+        overdue: GuestSet,
         hints: PlacementHints<'_>,
     ) -> Option<Command> {
         let PlacementPass {
@@ -286,7 +289,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             unplaceable,
             ..
         } = pass;
-        let mut next = self.next_waiting(None);
+        let mut next = self.next_waiting(overdue, None);
         let held = if next.is_some() {
             self.held_guests()
         } else {
@@ -296,10 +299,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         while let Some(position) = next
             && !sweep.is_paused()
         {
-            next = self.next_waiting(Some(position));
+            next = self.next_waiting(overdue, Some(position));
             let id = position.guest;
-            if held.has(id) || !self.may_restart(id) || self.awaits_replica(id) || !sweep.admit(id)
-            {
+            let is_held = !overdue.has(id) && (held.has(id) || !self.may_restart(id));
+            if is_held || self.awaits_replica(id) || !sweep.admit(id) {
                 continue;
             }
             let away = hints.away | self.unready_boards(id);
@@ -314,6 +317,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 Choice::Board(board) if self.endangers_standby(id, board) => {}
                 Choice::Board(board) if self.awaits_joining_board(id, board) => {}
                 Choice::Board(board) if !self.to_fence.has(board) && !cleared.has(board) => {
+                    if overdue.has(id) {
+                        return Some(self.end_wait_command(id));
+                    }
                     let (epoch, tenure) = (
                         self.cluster_state.epoch(id),
                         self.cluster_state.tenure(board),
@@ -333,7 +339,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     if !state.is_about_to_stop(victim)
                         && !state.owned_by(board).any(|it| is_leaving(it.2))
                     {
-                        return Some(self.stop_command(victim, Reason::Displaced));
+                        return Some(match overdue.has(id) {
+                            true => self.end_wait_command(id),
+                            false => self.stop_command(victim, Reason::Displaced),
+                        });
                     }
                     cleared.set(board, true);
                 }
@@ -353,13 +362,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The next guest after `last` that should run but has no owner.
-    fn next_waiting(&self, last: Option<QueuePosition>) -> Option<QueuePosition> {
+    /// The next guest after `last` that should run but has no owner, or is `overdue`.
+    fn next_waiting(
+        &self,
+        overdue: GuestSet,
+        last: Option<QueuePosition>,
+    ) -> Option<QueuePosition> {
         let waits =
             |guest: &Guest| guest.phase == Phase::Unowned && guest.wanted == Wanted::Running;
         self.cluster_state
             .guests()
-            .filter(|(_, _, guest)| waits(guest))
+            .filter(|(id, _, guest)| waits(guest) || overdue.has(*id))
             .map(|(id, _, guest)| QueuePosition {
                 priority: Reverse(guest.settings.priority),
                 is_rebooting: Reverse(guest.cause() == Reason::Reset),

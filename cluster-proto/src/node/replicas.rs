@@ -82,6 +82,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         !self.is_due(until)
     }
 
+    /// Gives each guest that has resumed on its own board the whole wait for a replica the next time.
+    pub(super) fn reset_replica_waits(&mut self) {
+        for (id, since) in (0..).map(GuestId).zip(&mut self.replica_wait_since) {
+            if *since != Micros(0)
+                && self.cluster_state.is_live(id)
+                && !self.cluster_state.awaits_board(id)
+            {
+                *since = Micros(0);
+            }
+        }
+    }
+
     pub(super) fn retry_set_requests(&mut self, out: &mut dyn Sink) {
         let state = &self.cluster_state;
         self.set_requests.retain(|asked| {

@@ -4,7 +4,7 @@ use super::sweep::SEARCHES_PER_POLL;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Span};
 use crate::placement::{PlacementHints, crowding, less_crowded_board, make_way};
-use crate::state::types::{Command, Phase, Reason, Wanted};
+use crate::state::types::{Command, Phase, Reason};
 use crate::wire::auth::Authenticator;
 
 /// How long a new leader waits for boards that it hears to join, before it crowds guests on the others.
@@ -28,9 +28,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// True if the queue of waiting guests is too long for one poll, and one of them could use the room on `board`.
     fn would_overtake_queue(&self, board: BoardId) -> bool {
         // A guest that keeps failing, or that starts after another, may not take the room for a long time.
-        let waiting = self.cluster_state.guests().filter(|(_, _, it)| {
-            (it.phase, it.wanted, it.failures) == (Phase::Unowned, Wanted::Running, 0)
-        });
+        let state = &self.cluster_state;
+        let waiting = state
+            .guests()
+            .filter(|(id, _, it)| it.failures == 0 && state.needs_board(*id));
         let queue = waiting.map(|it| it.0).collect::<GuestSet>() - self.start_order.held();
         queue.len() > SEARCHES_PER_POLL && self.could_any_use(queue, BoardSet::of(board))
     }

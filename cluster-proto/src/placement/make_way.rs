@@ -9,7 +9,6 @@ use super::{Verdict, free_mib, verdict, verdict_live};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::BOARD_GUESTS;
 use crate::state::ClusterState;
-use crate::state::records::{Phase, Wanted};
 
 /// The next live migration, as guest and destination, on the shortest chain that frees a slot for a waiting guest. The
 /// boards in `away` take no part. Each migration brings a free slot one board closer, so repeating this ends.
@@ -22,10 +21,11 @@ pub fn make_way<const B: usize, const G: usize, const D: usize>(
     let shuts_out = |board: &BoardId| {
         state.guests().any(|(id, _, guest)| {
             // One that keeps failing would start a chain each time.
-            (guest.phase, guest.wanted, guest.failures) == (Phase::Unowned, Wanted::Running, 0)
+            guest.failures == 0
+                && state.needs_board(id)
                 && state.replicas(id).is_some_and(|it| it.boards.has(*board))
                 && verdict(state, id, *board) == Verdict::Full
-                && state.definition(id).memory_mib <= free_mib(state, *board)
+                && state.definition_on(id, *board).memory_mib <= free_mib(state, *board)
         })
     };
     let mut queue = Deque::<BoardId, B>::new();

@@ -54,7 +54,7 @@ pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     let extra_replicas = state.replica_count(board).saturating_sub(RESERVED_REPLICAS) as u32;
     let own = services + extra_replicas * REPLICA_MEMORY_MIB;
     there.fold(images.saturating_add(own), |sum, (id, ..)| {
-        sum.saturating_add(state.definition(id).memory_mib)
+        sum.saturating_add(state.definition_on(id, board).memory_mib)
     })
 }
 
@@ -68,7 +68,7 @@ fn images_mib<const B: usize, const G: usize, const D: usize>(
         // G is a small capacity, far below 65,536.
         (0..state.guest_slots())
             .filter(|at| guests[*at])
-            .flat_map(|at| state.images_of(GuestId(at as u16)))
+            .flat_map(|at| state.definition_on(GuestId(at as u16), board).images())
     };
     // Most of a large cluster's images are not needed here. A digest's first byte shows that without a search.
     let first_bytes = LazyCell::new(|| {

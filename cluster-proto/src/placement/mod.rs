@@ -29,7 +29,7 @@ pub use memory::free_mib;
 use memory::{guests_on, used_mib};
 use preemption::displace;
 pub use spare::{absorbs, failover_targets, lacks_service_memory, missing_spare};
-pub(crate) use spare::{fits_instead_of, fits_somewhere};
+pub(crate) use spare::{fits_instead_of, fits_somewhere, guests_with_room};
 use spread::Crowding;
 pub(crate) use spread::crowding;
 pub use spread::{is_more_crowded, less_crowded_board, unwanted_neighbours};
@@ -188,10 +188,11 @@ fn hard_constraint<'a, const B: usize, const G: usize, const D: usize>(
     if entry.tenure.0 == 0 {
         return Err(Verdict::Out);
     }
-    if let Some(other) = pinned_by_volume(state, id).filter(|&other| other != board) {
+    let pinned = state.definition_on(id, board).local_board();
+    if let Some(other) = pinned.filter(|&other| other != board) {
         return Err(Verdict::VolumeOn(other));
     }
-    if !state.has_data_on(id, board) {
+    if !state.would_have_data_on(id, board) {
         return Err(Verdict::NoReplica(state.with_data(id)));
     }
     if entry.drained {

@@ -1,9 +1,11 @@
 //! Whether the cluster has room for the loss of any board, for one more guest, or for services.
 
-use super::memory::{guests_on, used_mib};
+use core::cmp::Reverse;
+
+use super::memory::{free_mib, guests_on, used_mib};
 use super::standbys::free_mib_with_standbys;
 use super::{Verdict, anti_affinity_conflict, fits_except, hard_constraint, verdict};
-use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use crate::limits::{BOARD_GUESTS, SERVICE_MEMORY_MIB};
 use crate::state::ClusterState;
 use crate::state::records::{Phase, Wanted};
@@ -16,6 +18,7 @@ pub fn missing_spare<const B: usize, const G: usize, const D: usize>(
 ) -> Option<BoardId> {
     state
         .boards()
+        .filter(|(_, entry)| entry.tenure.0 != 0)
         .map(|(board, _)| board)
         .find(|&lost| !absorbs(state, lost))
 }
@@ -59,6 +62,66 @@ pub fn failover_targets<const B: usize, const G: usize, const D: usize>(
         (goes[id.at()], is_done[id.at()]) = (room.map(|it| it.0), true);
         Some((id, goes[id.at()]))
     })
+}
+
+/// Those of a fenced board's `guests` that fit on other boards together, without preemption.
+///
+/// This runs while a fence is applied, so it tries only the emptiest suitable board for each guest, in the leader's
+/// order. The leader searches further for the guests that this leaves out.
+#[inline(never)]
+pub(crate) fn guests_with_room<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    mut guests: GuestSet,
+) -> GuestSet {
+    let mut fitting = GuestSet::EMPTY;
+    if guests.is_empty() {
+        return fitting;
+    }
+    let mut rooms = [Room::default(); B];
+    for (board, _) in state.boards().filter(|it| it.1.tenure.0 != 0) {
+        let room = &mut rooms[board.at()];
+        room.free_mib = free_mib(state, board);
+        room.slots = BOARD_GUESTS.saturating_sub(state.bound_to(board).count());
+    }
+    let known = |id| Some((id, state.guest(id)?));
+    while let Some((id, guest)) = guests
+        .iter()
+        .filter_map(known)
+        .min_by_key(|it| Reverse(it.1.settings.priority))
+    {
+        guests.set(id, false);
+        let left_mib = |board: &BoardId| rooms[board.at()].free_mib - rooms[board.at()].claimed_mib;
+        let suits = |board: &BoardId| {
+            rooms[board.at()].slots > 0
+                && state.definition_on(id, *board).memory_mib <= left_mib(board)
+                && hard_constraint(state, id, guest, *board).is_ok()
+                && anti_affinity_conflict(state, id, *board).is_none()
+        };
+        let emptiest = state
+            .in_sync(id)
+            .iter()
+            .filter(suits)
+            .min_by_key(|it| Reverse(left_mib(it)));
+        if let Some(board) = emptiest
+            && let Verdict::Fits { left } = verdict(state, id, board)
+            && left >= rooms[board.at()].claimed_mib
+        {
+            let room = &mut rooms[board.at()];
+            room.claimed_mib += room.free_mib.saturating_sub(left);
+            room.slots -= 1;
+            fitting.set(id, true);
+        }
+    }
+    fitting
+}
+
+/// What a board has left for further guests.
+#[derive(Clone, Copy, Default)]
+struct Room {
+    free_mib: u32,
+    /// The part of the free memory that earlier guests will take.
+    claimed_mib: u32,
+    slots: usize,
 }
 
 /// True if some board can run guest `id` without displacing another.

@@ -11,6 +11,7 @@ use crate::limits;
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies an operator's command.
     pub(super) fn apply_operation(&mut self, operation: &Operation) -> Outcome {
+        self.end_wait_for_operation(operation);
         let result = match operation {
             _ if self.would_start_held_guest(operation) => Err(Denied::Held),
             Operation::Stage { part } => self.stage(part),

@@ -38,11 +38,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(NO_NUMBER)
     }
 
-    /// Removes a board that has no guest and keeps no guest's volume. Its tenure ends with it: nobody lost anything by
-    /// that.
+    /// Removes a board that runs no guest and keeps no guest's volume. Its tenure ends with it, and so does the wait of
+    /// its guests if it is fenced.
     pub(super) fn remove_board(&mut self, board: BoardId) -> Result<u16, Denied> {
         self.board(board).ok_or(Denied::Unknown)?;
-        if self.bound_to(board).next().is_some() {
+        if self.bound_to(board).any(|it| !self.awaits_board(it.0)) {
             return Err(Denied::Running);
         }
         if self.all_volumes().any(|it| self.boards_of(it).has(board)) {
@@ -68,6 +68,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.may_be_announcing(board) {
             return Err(Denied::Busy);
         }
+        self.end_wait_for_removed_board(board);
         self.record_operator_event(EventKind::Dismissed, Some(board), None);
         for guest in self.guests_mut() {
             guest.settings.allowed.set(board, false);

@@ -6,13 +6,14 @@
 use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Phase, Reason};
-use crate::ids::{BoardId, GuestId, Tenure};
+use crate::ids::{BoardId, GuestId, GuestSet, Tenure};
+use crate::placement::guests_with_room;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Fences `board`, unless `tenure` is stale.
     ///
-    /// Each of its guests fails over to its standby if one is ready. Otherwise it
-    /// [waits](Self::awaits_board) if it has a failover delay, or becomes unowned, for the leader to place. The board
+    /// Each of its guests fails over to its standby if one is ready. Otherwise it becomes unowned, for the leader to
+    /// place, or [waits](Self::awaits_board) if it has a failover delay or no other board has room for it. The board
     /// also loses its service addresses, the standbys that it holds, and the migrations to it.
     pub(super) fn fence(&mut self, board: BoardId, tenure: Tenure, reason: Reason) {
         let index = self.index;
@@ -26,6 +27,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         entry.fenced_at = index;
         self.announcements.retain(|it| it.board != board);
         self.record_event(EventKind::Fenced, reason, board, None);
+        let mut waiting = GuestSet::EMPTY;
         for at in 0..self.guest_slots() {
             // at is below G, a small capacity.
             let id = GuestId(at as u16);
@@ -37,11 +39,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             if destination == Some(board) {
                 self.abort_migration(id, Reason::DestinationLost);
             } else if guest.owner == board && !self.fail_over_to_standby(id, reason) {
-                if !self.may_await_board(id, reason) {
-                    self.take_from_fenced_board(id, reason);
-                } else if destination.is_some() {
-                    self.abort_migration(id, Reason::Busy);
+                match self.may_await_board(id, reason) {
+                    true => waiting.set(id, true),
+                    false => self.take_from_fenced_board(id, reason),
                 }
+            }
+        }
+        let leaving = guests_with_room(self, waiting.filter(|it| self.failover_delay(it).0 == 0));
+        for id in waiting.iter() {
+            if leaving.has(id) {
+                self.take_from_fenced_board(id, reason);
+            } else if self.guest(id).is_some_and(|it| it.moving.is_some()) {
+                self.abort_migration(id, Reason::Busy);
             }
         }
     }

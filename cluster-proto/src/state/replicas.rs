@@ -346,9 +346,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// that is in has more than it. While the set is not known the board finds out for itself.
     #[must_use]
     pub fn has_data_on(&self, id: GuestId, board: BoardId) -> bool {
-        let Some(replicas) = self.replicas(id) else {
-            return true;
-        };
+        self.replicas(id)
+            .is_none_or(|it| self.set_has_data_on(it, board))
+    }
+
+    pub(super) fn set_has_data_on(&self, replicas: &Replicas, board: BoardId) -> bool {
         if replicas.boards.is_empty() {
             // Nobody has said yet where they are to be: a tool looks whether the guest would fit.
             return true;

@@ -323,7 +323,7 @@ fn a_failover_does_not_wait_for_a_dependency() {
     assert_eq!(cluster.owner(DB), Some(lost));
     cluster.turn_off(lost);
     cluster.run(SECOND);
-    assert_eq!(cluster.owner(DB), None);
+    assert!(cluster.state().awaits_board(DB));
     assert!(cluster.owner(APP).is_some_and(|it| it != lost));
 }
 

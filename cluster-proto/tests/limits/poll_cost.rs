@@ -30,7 +30,9 @@ fn overload_the_leader() {
     }
     let running = |state: &FullState| {
         let guests = state.guests();
-        guests.filter(|it| it.2.phase == Phase::Running).count()
+        guests
+            .filter(|it| it.2.phase == Phase::Running && !state.awaits_board(it.0))
+            .count()
     };
     rack.run_until(|state| running(state) == GUESTS);
 

@@ -7,18 +7,20 @@ const GUESTS_PER_BOARD: usize = 14;
 /// A board has memory for [`GUESTS_PER_BOARD`] such guests, and for a small one beside them.
 const GUEST_MIB: u32 = 280;
 
-fn in_phase(state: &FullState, phase: Phase) -> Vec<GuestId> {
-    let guests = state.guests().filter(|it| it.2.phase == phase);
+fn running(state: &FullState) -> Vec<GuestId> {
+    let guests = state
+        .guests()
+        .filter(|it| it.2.phase == Phase::Running && !state.awaits_board(it.0));
     guests.map(|it| it.0).collect()
 }
 
 fn is_running(rack: &Rack, guest: GuestId) -> bool {
-    in_phase(rack.state(), Phase::Running).contains(&guest)
+    running(rack.state()).contains(&guest)
 }
 
 fn run_until_full(rack: &mut Rack, further_guests: usize) {
     let expected = rack.machines.len() * GUESTS_PER_BOARD + further_guests;
-    rack.run_until(|state| in_phase(state, Phase::Running).len() == expected);
+    rack.run_until(|state| running(state).len() == expected);
 }
 
 #[test]
@@ -31,7 +33,8 @@ fn a_long_queue_of_waiting_guests_keeps_its_order() {
     run_until_full(&mut rack, 0);
     let mut lost = rack.machines.split_off(SURVIVORS);
     run_until_full(&mut rack, 0);
-    let queue = in_phase(rack.state(), Phase::Unowned);
+    let guests = rack.state().guests().map(|it| it.0);
+    let queue = Vec::from_iter(guests.filter(|it| rack.state().needs_board(*it)));
     assert_eq!(queue.len(), 56);
 
     // The last in the queue does not have to wait for the leader's periodic polls.
@@ -42,7 +45,7 @@ fn a_long_queue_of_waiting_guests_keeps_its_order() {
 
     // Each command starts a pass, during which the stopped guest's memory becomes free.
     let (front, rest) = queue.split_at(8);
-    for (first, guest) in front.iter().zip(in_phase(rack.state(), Phase::Running)) {
+    for (first, guest) in front.iter().zip(running(rack.state())) {
         let wanted = Wanted::Stopped;
         rack.submit(Operation::Want { guest, wanted }).unwrap();
         run_until_full(&mut rack, 1);
@@ -82,7 +85,7 @@ fn no_guest_is_preempted_for_room_that_an_earlier_one_will_take() {
     let guest = rack.state().owned_by(board).next().unwrap().0;
     let wanted = Wanted::Stopped;
     rack.submit(Operation::Want { guest, wanted }).unwrap();
-    rack.run_until(|state| in_phase(state, Phase::Running).contains(&first));
+    rack.run_until(|state| running(state).contains(&first));
     assert!(is_running(&rack, victim));
     assert_eq!(rack.state().epoch(victim), epoch);
 }

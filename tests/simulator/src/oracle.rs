@@ -379,9 +379,10 @@ impl Oracle {
                         format!("guest {id} went from {} to {epoch}", owner.0),
                     );
                 }
+                // A guest that waits for its fenced board must have no effects there either.
                 let owned = state
                     .guest(id)
-                    .filter(|guest| guest.phase != Phase::Unowned);
+                    .filter(|guest| guest.phase != Phase::Unowned && !state.awaits_board(id));
                 *owner = (epoch, owned.map(|guest| guest.owner));
             }
         }

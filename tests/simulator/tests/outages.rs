@@ -278,6 +278,65 @@ fn a_guest_with_a_local_volume_waits_beyond_its_delay() -> Verdict {
 }
 
 #[test]
+fn a_guest_with_a_local_volume_waits_without_a_delay_unless_its_board_reboots() -> Verdict {
+    const PINNED: GuestId = GuestId(3);
+    let world = &mut cluster(1, 5, false, 0)?;
+    let epoch = world.started[PINNED.at()].2;
+    pass(world, &[0], 5_000)?;
+    assert!(!is_in(world, 0));
+    pass(world, &[], 2_000)?;
+    assert!(all_guests_run(world));
+    assert_eq!(world.started[PINNED.at()].2, epoch);
+    world.crash(0);
+    pass(world, &[], 1_000)?;
+    world.boot(0);
+    pass(world, &[], 2_000)?;
+    assert!(all_guests_run(world));
+    assert!(world.started[PINNED.at()].2 > epoch);
+    Ok(())
+}
+
+/// Lets the guest wait for its fenced board, because the others are drained. Returns that board.
+fn strand(world: &mut World) -> Result<usize, Violation> {
+    let board = home(world);
+    for other in ALL.iter().filter(|it| **it != board) {
+        configure(world, drain(*other))?;
+    }
+    pass(world, &[board], 5_000)?;
+    assert!(!is_in(world, board));
+    Ok(board)
+}
+
+#[test]
+fn a_guest_with_nowhere_to_go_resumes() -> Verdict {
+    on_three_boards(0, |world| {
+        let epoch = started_in(world);
+        let board = strand(world)?;
+        pass(world, &[], 2_000)?;
+        assert!(all_guests_run(world));
+        assert_eq!((home(world), started_in(world)), (board, epoch));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_guest_with_nowhere_to_go_fails_over_once_a_board_has_room() -> Verdict {
+    on_three_boards(0, |world| {
+        let board = strand(world)?;
+        let other = (board + 1) % 3;
+        let undrain = Operation::Drain {
+            board: BoardId(other as u8),
+            on: false,
+            downtime: None,
+        };
+        world.order(other, undrain)?;
+        pass(world, &[board], 1_000)?;
+        assert_eq!(home(world), other);
+        Ok(())
+    })
+}
+
+#[test]
 fn a_board_that_has_rebooted_ends_the_delay() -> Verdict {
     on_three_boards(0, |world| {
         let board = delay(world)?;

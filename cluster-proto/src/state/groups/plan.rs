@@ -63,9 +63,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// True if a member should run, and no board can take it.
     fn fits_nowhere(&self, member: GuestId) -> bool {
-        let guest = self.guest(member);
-        guest.is_some_and(|it| it.phase == Phase::Unowned && it.wanted == Wanted::Running)
-            && !fits_somewhere(self, member)
+        self.needs_board(member) && !fits_somewhere(self, member)
     }
 
     /// A new member that an operator has stopped. The group's roll waits until it is started or deleted.

@@ -60,7 +60,7 @@ impl InPlace {
             return Ok(None);
         }
         // A guest that waits for its fenced board may do so for ever, and its backup is the way out.
-        let runs = guest.view.is_owned(guest.guest) && !state.awaits_board(guest.guest);
+        let runs = guest.view.is_active(guest.guest);
         let current = match guest.current(None) {
             Err(error) if runs => return Err(error),
             Err(_) => return Ok(None),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardId, GuestId};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -132,6 +132,22 @@ impl Loss {
         let (name, mib) = (view.guest_name(guest), view.ram_mib(guest));
         let text = format!("guest {name} will be stopped, and its memory is lost ({mib} MiB)");
         Self::new(LossKind::Memory, &name, text)
+    }
+
+    /// The memory of a guest that waits for its fenced board, if it does.
+    pub(crate) fn paused_memory(view: &ClusterView, guest: GuestId) -> Option<Self> {
+        let owner = view
+            .owner(guest)
+            .filter(|_| view.state.awaits_board(guest))?;
+        let (name, board) = (view.guest_name(guest), view.board_name(owner));
+        let text = format!("{name} stops waiting for {board}, and loses its memory");
+        Some(Self::new(LossKind::Memory, &name, text))
+    }
+
+    /// The memory of all guests that wait for `board`.
+    pub(crate) fn paused_on(view: &ClusterView, board: BoardId) -> impl Iterator<Item = Self> {
+        let guests = view.state.owned_by(board);
+        guests.filter_map(|it| Self::paused_memory(view, it.0))
     }
 
     pub(crate) fn on(self, board: &str) -> Self {

@@ -186,7 +186,7 @@ fn delete(job: &mut Job, DeleteGuest { guest, volumes }: DeleteGuest) -> ApiResu
     let plan = lifecycle::plan_delete(&mut job.client, &guest)?;
     // The cluster would refuse too, but only after the confirmation.
     let view = job.client.view()?;
-    if view.is_owned(view.guest_named(&guest)?) {
+    if view.is_active(view.guest_named(&guest)?) {
         let why = format!("{guest} runs: shut it down before you delete it");
         return Err(Code::Conflict.error(why).into());
     }

@@ -68,7 +68,10 @@ impl World {
             let (entry, board) = (self.newest().board(id).expect("known"), &self.boards[at]);
             let (tenure, is_same) = (entry.tenure, entry.incarnation == board.incarnation);
             if tenure.0 != 0 && !(board.is_up && is_same) && is_noticed {
-                let reason = Reason::Silent;
+                let reason = match board.is_up {
+                    true => Reason::Rebooted,
+                    false => Reason::Silent,
+                };
                 self.commit(Command::Fence {
                     board: id,
                     tenure,

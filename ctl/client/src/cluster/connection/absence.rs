@@ -71,6 +71,22 @@ impl ClusterView {
             .is_some_and(|it| it.ready)
     }
 
+    /// True if no board but its owner can run a guest, which therefore waits for that board without a time limit.
+    pub(crate) fn has_nowhere_to_go(&self, id: GuestId) -> bool {
+        self.owner(id).is_some_and(|owner| {
+            let hints = PlacementHints {
+                away: BoardSet::of(owner),
+                ..PlacementHints::NOTHING
+            };
+            !self.has_ready_standby(id) && choose_except(&self.state, id, hints) == Choice::Nowhere
+        })
+    }
+
+    /// True if a guest has an owner, and is not paused on a fenced board.
+    pub fn is_active(&self, id: GuestId) -> bool {
+        self.is_owned(id) && !self.state.awaits_board(id)
+    }
+
     /// True if a guest's `failover_delay` ends later than its board's rejoin grace, which runs at the same time.
     pub(crate) fn waits_beyond_grace(&self, id: GuestId) -> bool {
         let delay_ms = self.state.guest_policy(id).failover_delay_ms;
@@ -79,7 +95,6 @@ impl ClusterView {
             .map(|it| self.absence(it))
             .unwrap_or_default();
         delay_ms > absence.absent_ms.saturating_add(absence.grace_ms)
-            || delay_ms > 0 && pinned_by_volume(&self.state, id).is_some()
     }
 
     /// What an operator must do first if `board` is lost while its failover is off, since nothing releases its guests.
@@ -111,9 +126,13 @@ impl ClusterView {
         if self.is_disarmed(owner) || self.leader.is_none() {
             return Some(paused);
         }
-        if self.state.failover_delay(id).0 > 0 && pinned_by_volume(&self.state, id).is_some() {
+        if self.has_nowhere_to_go(id) {
+            let why = match pinned_by_volume(&self.state, id) {
+                Some(_) => "its local volume is there",
+                None => "no other board can run it",
+            };
             return Some(format!(
-                "{paused}, since its local volume is there. If {board} is lost, `hearth guest stop {name}` ends the wait"
+                "{paused}, since {why}. If {board} is lost, `hearth guest stop {name}` ends the wait"
             ));
         }
         let absence = self.absence(owner);

@@ -64,12 +64,16 @@ fn add_failovers(steps: &mut Vec<String>, view: &ClusterView, board: BoardId) ->
         let name = &guest.name;
         if view.has_ready_standby(id) {
             steps.push(format!("{name} resumes on its standby"));
+        } else if view.has_nowhere_to_go(id) && view.state.is_live(id) {
+            steps.push(format!(
+                "{name} goes on waiting, since no other board can run it"
+            ));
         } else if view.waits_beyond_grace(id) {
             steps.push(format!("{name} goes on waiting (`failover_delay`)"));
         } else {
-            let then = match placement::fits_elsewhere(&view.state, id, board) {
-                true => "reboots on another board",
-                false => "no other board can run it",
+            let then = match view.has_nowhere_to_go(id) {
+                true => "no other board can run it",
+                false => "reboots on another board",
             };
             let text = format!("{name} loses its memory, and {then}");
             losses.push(Loss::new(LossKind::Memory, name, text));
@@ -203,14 +207,26 @@ pub(crate) fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
 
 /// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
 pub(crate) fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
-    let mut left = remaining_guests(view, board);
+    [remaining_guests(view, board), remaining_duties(view, board)].concat()
+}
+
+/// What keeps `board` from being removed. The guests of a fenced board do not, since its removal ends their wait.
+pub(crate) fn removal_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+    match view.state.tenure(board).0 {
+        0 => remaining_duties(view, board),
+        _ => shutdown_blockers(view, board),
+    }
+}
+
+/// The service addresses that `board` is handing over, and the voters that it has to wait for.
+fn remaining_duties(view: &ClusterView, board: BoardId) -> Vec<String> {
     // The drain itself revokes the board's addresses, unless no other board could take them.
     let revoked = view
         .state
         .announcements
         .iter()
         .filter(|it| it.board == board && it.revoked.is_some());
-    left.extend(revoked.map(|it| {
+    let mut left = Vec::from_iter(revoked.map(|it| {
         format!(
             "the service address {} is leaving",
             Ipv4Addr::from(it.address)

@@ -112,9 +112,16 @@ fn ended_delay_text(view: &ClusterView, event: &Event) -> Option<String> {
     };
     let fence = view.state.events.iter().filter(is_fence).last()?;
     let board = view.board_name(event.board?);
+    let setting = match event
+        .guest
+        .is_some_and(|it| view.state.failover_delay(it).0 > 0)
+    {
+        true => " (`failover_delay`)",
+        false => "",
+    };
     (fence.index < event.index).then(|| {
         format!(
-            "{} has stopped waiting for {board} (`failover_delay`), and loses its memory",
+            "{} has stopped waiting for {board}{setting}, and loses its memory",
             event.name
         )
     })

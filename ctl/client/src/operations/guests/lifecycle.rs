@@ -245,7 +245,7 @@ impl Request for DeleteGuest {
         let (view, name) = (client.view()?, &self.name);
         let guest = view.guest_named(name)?;
         client.permit(&view, guest, Use::Stop)?;
-        if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_owned(guest)) {
+        if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_active(guest)) {
             return Err(Code::Conflict.error(format!(
             "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
         )));
@@ -255,6 +255,7 @@ impl Request for DeleteGuest {
         }
         let text = format!("the cluster forgets the configuration of {name}");
         let mut losses = vec![Loss::new(LossKind::Guest, name, text)];
+        losses.extend(Loss::paused_memory(&view, guest));
         let volumes = self
             .with_volumes
             .then(|| OwnVolumes::check(client, &view, guest));

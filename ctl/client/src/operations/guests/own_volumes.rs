@@ -29,7 +29,7 @@ impl OwnVolumes {
             Manager::Group => Some(format!(
                 "{name} is a member of a group, which deletes its volumes itself"
             )),
-            _ => (view.is_owned(guest))
+            _ => (view.is_active(guest))
                 .then(|| format!("{name} runs: `hearth guest shutdown {name}` ends it")),
         };
         if let Some(why) = obstacle {

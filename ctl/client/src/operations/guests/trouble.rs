@@ -1,7 +1,7 @@
 //! Finds what is wrong with a single guest.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::placement::{Choice, Verdict, choose, pinned_by_volume, verdict};
+use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
 use super::{checks, lost_images};
@@ -27,13 +27,11 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         times => format!(" after it failed {times} times"),
     };
     Some(match (guest.wanted, guest.phase) {
-        _ if let Some(wait) = view.failover_wait(id) => {
-            // This wait has no end, so it must raise the alerts of a guest that is down.
-            match view.state.awaits_board(id) && pinned_by_volume(&view.state, id).is_some() {
-                true => TroubleId::Unplaceable.with(wait),
-                false => TroubleId::BoardSilent.with(wait),
-            }
+        // This wait has no end, so it must raise the alerts of a guest that is down.
+        _ if let Some((kind, why)) = obstacle_to_failover(view, id) => {
+            kind.with(format!("paused until {} returns; {why}", owner()))
         }
+        _ if let Some(wait) = view.failover_wait(id) => TroubleId::BoardSilent.with(wait),
         (Wanted::Running, Phase::Running)
             if view.leader.is_some() && !view.is_heard(guest.owner) =>
         {
@@ -117,14 +115,31 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
                     view.guest_name(other),
                     view.board_name(board)
                 )),
-                Choice::Nowhere => TroubleId::Unplaceable.with(format!(
-                    "no board can run it: {} (`hearth why {}` lists each board's reason)",
-                    nearest_fit(view, id),
-                    guest.name
-                )),
+                Choice::Nowhere => TroubleId::Unplaceable.with(unplaceable_text(view, id)),
             }
         }
     })
+}
+
+/// What keeps a guest that waits for its fenced board from starting on another, apart from its `failover_delay`.
+fn obstacle_to_failover(view: &ClusterView, id: GuestId) -> Option<(TroubleId, String)> {
+    if !view.state.awaits_board(id) {
+        return None;
+    }
+    match replicas::why_waiting(view, id) {
+        Some(text) => Some((TroubleId::AwaitingVolumes, text)),
+        None => view
+            .has_nowhere_to_go(id)
+            .then(|| (TroubleId::Unplaceable, unplaceable_text(view, id))),
+    }
+}
+
+fn unplaceable_text(view: &ClusterView, id: GuestId) -> String {
+    format!(
+        "no board can run it: {} (`hearth why {}` lists each board's reason)",
+        nearest_fit(view, id),
+        view.guest_name(id)
+    )
 }
 
 /// Describes the verdict of the board that comes closest to being able to run a guest.

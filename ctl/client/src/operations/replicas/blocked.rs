@@ -1,8 +1,8 @@
-//! Explains why a guest that should run has no owner: its volumes are missing, or no copy is known to be current.
+//! Explains why a guest that should run has no board: its volumes are missing, or no copy is known to be current.
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{Phase, Reason, Wanted};
+use cluster_proto::state::types::Reason;
 
 use super::fallback::{self, choose_yourself, forceable_boards};
 use super::{before_placement, is_member, names};
@@ -12,7 +12,7 @@ use crate::cluster::words::listed;
 /// Explains which volume or in-sync board an unplaced guest waits for, and what to do if that is gone for good.
 pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
     let guest = view.state.guest(id)?;
-    if (guest.wanted, guest.phase) != (Wanted::Running, Phase::Unowned) {
+    if !view.state.needs_board(id) {
         return None;
     }
     if let Some(waits) = before_placement(view, id) {

@@ -64,14 +64,18 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     // Nobody else has what was written since.
     come_back(&mut scene, BETA);
     scene.fence(ALPHA);
-    let joining = "it waits for alpha: no online board has all of its data";
+    let joining =
+        "paused until alpha returns; it waits for alpha: no online board has all of its data";
     assert_eq!(explanations(&mut scene).1, joining);
     scene.0.reports[ALPHA.at()] = None;
     let (why, trouble) = explanations(&mut scene);
     let waits = "it waits for alpha: no online board has all of its data; if alpha is gone for good, `hearth volume \
                  force web --board beta`";
     assert!(why.contains(waits), "{why}");
-    assert!(trouble.starts_with(waits), "{trouble}");
+    assert!(
+        trouble.starts_with(&format!("paused until alpha returns; {waits}")),
+        "{trouble}"
+    );
     let json = serde_json::to_value(ReplicaSetStatus::of(&scene.0, WEB)).unwrap();
     let boards = serde_json::json!([
         { "board": "alpha", "standing": "interrupted" },

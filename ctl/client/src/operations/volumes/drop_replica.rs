@@ -129,10 +129,15 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
             "{on} has no copy of the volumes of {name}: they are on {boards}"
         ));
     }
-    if let Some(wait) = view.failover_wait(id) {
-        return Some(format!("{name} is {wait}"));
+    let wait = view
+        .failover_wait(id)
+        .map(|wait| format!("{name} is {wait}"));
+    // If the fenced board has the only current copy, ending the wait would not be enough.
+    let is_last = view.state.awaits_board(id) && view.state.with_data(id) == BoardSet::of(from);
+    if wait.is_some() && (!is_last || replicas.in_sync.is_empty()) {
+        return wait;
     }
-    if view.owner(id) == Some(from) {
+    if view.owner(id) == Some(from) && view.is_active(id) {
         return Some(format!(
             "{name} runs on {on}, and writes there: run `hearth migrate {name}` first"
         ));

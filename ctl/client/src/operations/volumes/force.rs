@@ -3,7 +3,7 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Replicas, Wanted};
+use cluster_proto::state::types::{EventKind, Operation, Reason, Replicas, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +156,7 @@ fn obstacle(view: &ClusterView, id: GuestId, holders: BoardSet, board: BoardId) 
             "{on} has no copy of the volumes of {name}: choose {boards}"
         ));
     }
-    (guest.phase != Phase::Unowned).then(|| {
+    view.is_active(id).then(|| {
         format!(
             "{name} is {} on {}: `hearth guest stop {name} --wait` first, and start it \
              again afterwards",
@@ -249,7 +249,7 @@ fn losses(
             CopyState::Unknown => true,
             state => state == CopyState::Replica(it.name),
         });
-    let mut losses = Vec::new();
+    let mut losses = Vec::from_iter(Loss::paused_memory(view, id));
     if !is_current {
         let left = events(EventKind::OutOfStep)
             // No event says when a former copy was dropped.
@@ -336,6 +336,7 @@ mod tests {
         assert_eq!(
             losses.iter().map(Loss::to_string).collect::<Vec<_>>(),
             [
+                "web stops waiting for alpha, and loses its memory",
                 "whatever web wrote since beta was last in sync is lost",
                 "the copy on alpha is overwritten with that on beta when both boards are in: \
                  data (16 MiB). If it has newer writes, its pool first keeps it as a snapshot `diverged-…`"

@@ -31,6 +31,7 @@ use notes::{migration_notes, notes};
 
 pub use services::Namesakes;
 
+const NO_BOARD: &str = "no board can run it";
 const RETIRING: &str = "its group no longer needs it";
 
 /// The explanation of whatever has a name.
@@ -121,7 +122,7 @@ impl GuestExplanation {
             text += &format!("; {note}");
         }
         let needs_board = self.wanted == DesiredState::Running && self.board.is_none();
-        if needs_board && self.would_go.is_none() {
+        if needs_board && self.would_go.is_none() || self.notes.iter().any(|it| it == NO_BOARD) {
             text += &format!(". `hearth why {}` lists each board's reason", self.guest);
         }
         text

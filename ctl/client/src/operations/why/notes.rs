@@ -5,7 +5,7 @@ use cluster_proto::placement::{self, Verdict};
 use cluster_proto::shares::claim_of;
 use cluster_proto::state::types::{EventKind, Guest, Reason};
 
-use super::GuestExplanation;
+use super::{GuestExplanation, NO_BOARD};
 use crate::base::ids::{DesiredState, PhaseId};
 use crate::cluster::words;
 use crate::operations::boards::quorum::{blocked_return, quorum};
@@ -78,8 +78,10 @@ pub(super) fn notes(
             }
             (Some(to), None) => format!("it is about to start on {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
-            (None, _) => "no board can run it".into(),
+            (None, _) => NO_BOARD.into(),
         });
+    } else if view.state.awaits_board(id) && view.has_nowhere_to_go(id) {
+        notes.push(NO_BOARD.into());
     }
     if view.leader.is_none() {
         notes.push(

@@ -314,7 +314,12 @@ impl GuestStatus {
         self.phase_id != PhaseId::Unowned
             && matches!(
                 self.trouble_id,
-                Some(TroubleId::BoardSilent | TroubleId::NoLeader | TroubleId::Unplaceable)
+                Some(
+                    TroubleId::BoardSilent
+                        | TroubleId::NoLeader
+                        | TroubleId::Unplaceable
+                        | TroubleId::AwaitingVolumes
+                )
             )
     }
 

@@ -236,6 +236,7 @@ impl<'a> Prepared<'a> {
                 Step::DeleteService { .. } => remove(LossKind::Service),
                 Step::Replace { guest, .. } if self.request.restart => stopped.push(guest),
                 Step::Revise { guest } if self.stops(guest, name) => stopped.push(guest),
+                Step::Dismiss { board } => stopped.extend(self.waiting_for(board)),
                 _ => {}
             }
         }
@@ -243,6 +244,12 @@ impl<'a> Prepared<'a> {
         let running = guests.filter(|it| stopped.contains(&it.0) && is_to_run(&self.view, it.0));
         losses.extend(running.map(|it| Loss::memory(&self.view, it.0)));
         losses
+    }
+
+    /// The guests that are paused on `board`, because it is fenced.
+    fn waiting_for(&self, board: BoardId) -> impl Iterator<Item = GuestId> {
+        let guests = self.view.state.owned_by(board).map(|it| it.0);
+        guests.filter(|it| self.view.state.awaits_board(*it))
     }
 
     /// True if the configuration, which calls the guest `name`, newly wants it stopped.

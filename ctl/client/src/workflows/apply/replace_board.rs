@@ -14,7 +14,7 @@ use crate::operations::lock;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
 use crate::workflows::kept_config;
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Loss, Result, WithCode as _};
 
 /// Asks to replace a board. Other differences between the configuration and the cluster are left alone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -49,7 +49,8 @@ impl Request for ReplaceBoardRequest {
         );
         let removal = Step::Dismiss { board }.on(&self.board, step.clone());
         check_removed_boards(&view, &[removal])?;
-        Ok((Effects::step(step), (view, board)))
+        let effects = Effects::step(step).losing_in(&view, Loss::paused_on(&view, board));
+        Ok((effects, (view, board)))
     }
 
     fn run(

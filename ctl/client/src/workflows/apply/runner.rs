@@ -17,7 +17,7 @@ use super::{images, starting};
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::{commit, submit};
 use crate::cluster::wait::wait_for;
-use crate::operations::boards::drain::shutdown_blockers;
+use crate::operations::boards::drain::removal_blockers;
 use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
@@ -373,7 +373,7 @@ impl Executor<'_> {
             on: true,
             downtime: None,
         })?;
-        self.wait(|_, view| Ok(shutdown_blockers(view, board)))?;
+        self.wait(|_, view| Ok(removal_blockers(view, board)))?;
         self.allow_replacement(board, name)?;
         self.submit(Operation::Dismiss { board })
             .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))

@@ -1,11 +1,12 @@
 //! Takes the guests and the copies of their volumes off a board that is to be removed.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
-use cluster_proto::state::types::{Definition, Phase, Protection};
+use cluster_proto::placement::{Choice, choose, fits_elsewhere, pinned_by_volume};
+use cluster_proto::state::types::{Definition, Operation, Phase, Protection};
 
+use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
-use crate::operations::boards::drain::{shutdown_blockers, start_drain};
+use crate::operations::boards::drain::{removal_blockers, start_drain};
 use crate::operations::migrate::{MigrateRequest, plan_migrate};
 use crate::operations::replicas::{fallback, names_of};
 use crate::operations::volumes::copies::SecondCopy;
@@ -45,7 +46,8 @@ impl Evacuation {
         board: BoardId,
     ) -> Result<(Effects, Self)> {
         let (state, name) = (&view.state, view.board_name(board));
-        let (mut steps, mut losses, mut volumes) = (Vec::new(), Vec::<Loss>::new(), Vec::new());
+        let (mut steps, mut volumes) = (Vec::new(), Vec::new());
+        let mut losses = Vec::from_iter(Loss::paused_on(view, board));
         for (id, _, guest) in state.guests() {
             let fate = fate(view, id, board);
             if let Some(why) = obstacle(view, id, board, fate) {
@@ -93,6 +95,7 @@ impl Evacuation {
     pub fn run(&self, client: &mut Client, approved: &Effects) -> Result<()> {
         let (board, wait) = (self.board, Wait::Unlimited);
         start_drain(client, board, None)?;
+        self.end_waits(client)?;
         for (guest, _) in self.volumes.iter().filter(|it| it.1 == Fate::Migrate) {
             let request = MigrateRequest {
                 guest: guest.clone(),
@@ -104,10 +107,10 @@ impl Evacuation {
             execute(client, plan, approved, &format!("hearth migrate {guest}"))?;
         }
         let waited = wait_until(client, None, &mut |view| {
-            let mut pending = shutdown_blockers(view, board);
+            let mut pending = removal_blockers(view, board);
             // The copies of a guest cannot change while it starts.
             let guests = self.guests().filter_map(|it| view.guest_named(it).ok());
-            let starting = guests.filter(|it| is_to_run(view, *it) && !runs(view, *it));
+            let starting = guests.filter(|it| is_starting(view, *it));
             pending.extend(starting.map(|it| format!("{} is starting", view.guest_name(it))));
             pending
         })?;
@@ -121,6 +124,19 @@ impl Evacuation {
                     if error.code == Code::Conflict && self.is_released(client, guest)? => {}
                 released => released?,
             }
+        }
+        Ok(())
+    }
+
+    /// Ends the wait of the guests that are paused on the board and have a copy there, which cannot move until then.
+    fn end_waits(&self, client: &mut Client) -> Result<()> {
+        let view = client.view()?;
+        let waiting = view
+            .state
+            .owned_by(self.board)
+            .filter(|it| view.state.awaits_board(it.0));
+        for (guest, ..) in waiting.filter(|it| view.state.replicas(it.0).is_some()) {
+            submit(client, Operation::Restart { guest })?;
         }
         Ok(())
     }
@@ -205,10 +221,13 @@ where
     }
 }
 
-fn runs(view: &ClusterView, id: GuestId) -> bool {
-    view.state
-        .guest(id)
-        .is_some_and(|it| it.phase == Phase::Running)
+/// True if a guest should run and does not yet, unless no board can take it.
+fn is_starting(view: &ClusterView, id: GuestId) -> bool {
+    match view.state.guest(id).map(|it| it.phase) {
+        None | Some(Phase::Running) => false,
+        Some(Phase::Unowned) => is_to_run(view, id) && choose(&view.state, id) != Choice::Nowhere,
+        Some(Phase::Starting | Phase::Leaving) => true,
+    }
 }
 
 fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
@@ -232,7 +251,7 @@ fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
 /// Why a guest keeps the board from being removed, and what to do.
 fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>) -> Option<String> {
     let (state, guest, name) = (&view.state, view.guest_name(id), view.board_name(board));
-    let is_here = view.owner(id) == Some(board);
+    let is_here = view.owner(id) == Some(board) && view.is_active(id);
     if state.guest(id)?.settings.allowed == BoardSet::of(board) {
         return Some(format!(
             "guest {guest} may run only on {name}. Change its `allowed`, or delete it"

@@ -7,7 +7,7 @@ use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_replace_board;
 use hearth_client::boards::drain::plan_drain;
 use hearth_client::boards::failover::set_armed;
-use hearth_client::guests::lifecycle::plan_power;
+use hearth_client::guests::lifecycle::{plan_delete, plan_power};
 use hearth_client::guests::shutdown::plan_shutdown;
 use hearth_client::snapshots::plan_take;
 use hearth_client::{Client, Plan as _, status, why};
@@ -74,13 +74,16 @@ fn draining_a_silent_board_ends_its_grace_and_says_what_that_costs() {
         "{status:?}"
     );
     let plan = plan_drain(&mut client, request!("board": "gamma")).unwrap();
+    let preview = plan.preview();
+    assert_eq!(preview.destroys, [""; 0]);
     assert_eq!(
-        plan.preview().destroys,
-        ["files loses its memory, and no other board can run it"]
+        preview.steps[2],
+        "files goes on waiting, since no other board can run it"
     );
     assert!(!rig.is_gamma_fenced());
     plan.execute(&mut client).unwrap();
     assert!(rig.is_gamma_fenced());
+    assert!(client.view().unwrap().state.awaits_board(FILES));
 }
 
 #[test]
@@ -167,6 +170,27 @@ fn operations_on_a_waiting_guest_name_the_wait() {
         error.message.contains("paused until gamma returns"),
         "{error}"
     );
+}
+
+#[test]
+fn a_guest_with_nowhere_to_go_is_explained_and_can_be_deleted() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    rig.power(GAMMA, false);
+    let troubles = status::query(client).unwrap().troubles.concat();
+    assert!(
+        troubles.contains("files: paused until gamma returns; no board can run it: "),
+        "{troubles}"
+    );
+    let why = why::explain(&client.view().unwrap(), FILES).unwrap();
+    assert!(why.notes.contains(&"no board can run it".into()), "{why:?}");
+    let plan = plan_delete(client, "files").unwrap();
+    assert_eq!(
+        plan.preview().destroys[1],
+        "files stops waiting for gamma, and loses its memory"
+    );
+    plan.execute(client).unwrap();
+    assert!(client.view().unwrap().state.guest(FILES).is_none());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::membership::{NewBoard, plan_add_board, plan_remove_board};
 use hearth_client::migrate::plan_migrate;
@@ -316,6 +317,31 @@ fn a_sole_voter_does_not_wait_for_ever_on_a_silent_network() {
         boards.sleep(Duration::from_secs(140));
         assert_eq!(boards.owner("db"), Some(ALPHA));
     });
+}
+
+#[test]
+fn a_guest_that_waits_for_a_dead_board_does_not_block_its_removal() {
+    let home = with_guest_on_the_second_board();
+    home.assert_data("rows", "one.");
+    let client = &mut home.rig.connect();
+    let drain_alpha = |on| Operation::Drain {
+        board: BoardId(0),
+        on,
+        downtime: None,
+    };
+    client.propose(drain_alpha(true)).unwrap();
+    home.rig.boards(|boards| {
+        boards.turn_off(BETA);
+        boards.sleep(Duration::from_secs(140));
+    });
+    let plan = plan_remove_board(client, request!("name": "beta"), &home).unwrap();
+    assert_eq!(
+        plan.preview().destroys[0],
+        "db stops waiting for beta, and loses its memory"
+    );
+    plan.execute(client).unwrap();
+    client.propose(drain_alpha(false)).unwrap();
+    home.assert_data("one.", "two.");
 }
 
 #[test]
