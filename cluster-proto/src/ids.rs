@@ -33,6 +33,10 @@ quantity! {
     Uid(u64)
 }
 quantity! {
+    /// The ID of a volume, with which each of its copies is marked.
+    VolumeId(u64)
+}
+quantity! {
     /// Identifies one boot of a board. It is random; zero means unknown.
     Incarnation(u64)
 }

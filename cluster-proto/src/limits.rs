@@ -3,7 +3,7 @@
 
 use crate::ids::{GuestSet, Span};
 use crate::values::Name;
-use crate::values::devices::{MAX_DISKS, MAX_GUEST_VOLUMES};
+use crate::values::devices::MAX_DISKS;
 
 /// Boards that the largest supported cluster may have (board numbers are below this).
 pub const BOARDS_MAX: usize = 64;
@@ -17,10 +17,10 @@ pub const GUESTS: usize = 240;
 pub const FIRST_GUEST_SLOTS: usize = 64;
 /// Guests that a board runs, at most; one that is moved there counts from its order on.
 pub const BOARD_GUESTS: usize = 16;
-/// Volumes of a cluster, by default.
+/// Volumes of a cluster, by default, including those that are kept without a guest.
 pub const VOLUMES: usize = 1_024;
-/// Volumes of removed members that the cluster state remembers, so that boards delete them.
-pub const DISCARDED_VOLUMES: usize = 256;
+/// Volumes that one log entry reports as absent from a board.
+pub const ABSENT_VOLUMES: usize = 32;
 /// Guests and services whose placement generation the cluster state remembers. At least half of them have departed when
 /// the table is full.
 pub const SITE_PLACEMENTS: usize = 2 * (GUESTS + SERVICES);
@@ -244,10 +244,6 @@ const _: () = {
     assert!(VOTER_SLOTS <= BOARDS);
     assert!(CONFIGURATION_BYTES <= ARCHIVED_IMAGE_BYTES);
     assert!(GUESTS <= GuestSet::SLOTS && GUESTS * MAX_DISKS <= VOLUMES);
-    assert!(
-        (GROUP_SIZE_MAX as usize + 1) * MAX_GUEST_VOLUMES <= DISCARDED_VOLUMES,
-        "deleting a group leaves no volume behind"
-    );
     assert!(
         LEASE.0 >= 3 * HEARTBEAT.0,
         "a lease survives two lost heartbeats"

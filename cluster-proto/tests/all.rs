@@ -26,3 +26,4 @@ mod site_placements;
 mod size;
 mod updates;
 mod vectors;
+mod volume_identity;

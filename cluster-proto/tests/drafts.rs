@@ -329,9 +329,11 @@ fn a_guest_restarts_as_it_was_while_no_board_with_its_data_has_its_new_volume() 
         it.volumes
             .extend([volume("logs", VolumeKind::Replicated, 0)])
     });
-    let (guest, next, boards) = (GUEST, change.definition.clone(), BoardSet::of(SOURCE));
+    let (guest, boards) = (GUEST, BoardSet::of(SOURCE));
     change.provided_on = Some(boards);
     assert_eq!(scene.order(commit(&Draft::Change { change })), DONE);
+    let next = scene.0.pending(GUEST).unwrap().clone();
+    assert_eq!(next.volumes.len(), 2);
     assert_eq!(
         scene.order(Operation::LackVolumes {
             guest,

@@ -236,7 +236,7 @@ fn a_board_that_a_copy_has_left_is_not_reused_once_a_namesake_was_given_up_there
     assert!(scene.0.has_had_copy(GUEST, DESTINATION));
     assert!(!scene.0.may_force_former(GUEST, DESTINATION));
     scene.order(Operation::DeleteGuest { guest });
-    assert!(!scene.0.has_had_copy(GUEST, DESTINATION));
+    assert!(!scene.0.may_force_former(GUEST, DESTINATION));
 }
 
 fn move_replica(scene: &mut Scene, from: BoardId, to: BoardId) -> Outcome {

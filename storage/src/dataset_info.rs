@@ -144,7 +144,8 @@ fn parse_digest(text: &str) -> Option<[u8; 32]> {
 pub struct Metadata {
     /// Guests may only read the volume.
     pub is_read_only: bool,
-    /// When a snapshot or template was made, in seconds since 1970; 0 if unknown.
+    /// When a snapshot or template was made, in seconds since 1970; 0 if unknown. A volume has no time, and keeps
+    /// its [ID](DatasetInfo::volume_id) here.
     pub time: u64,
     /// Identifies the contents of a snapshot or template on all boards. A volume has the ID of the snapshot, template
     /// or file that it started as, or 0.
@@ -161,6 +162,15 @@ impl Metadata {
         id: 0,
         replication: [0; REPLICATION_BYTES],
     };
+
+    /// The same for a volume with this [ID](DatasetInfo::volume_id).
+    #[must_use]
+    pub const fn of_volume(self, volume_id: u64) -> Self {
+        Self {
+            time: volume_id,
+            ..self
+        }
+    }
 
     /// Decodes it. Any bytes are valid.
     #[must_use]
@@ -222,6 +232,13 @@ impl<'a> DatasetInfo<'a> {
     #[must_use]
     pub fn role(&self) -> Option<Role<'a>> {
         Role::parse(&self.properties.name)
+    }
+
+    /// The ID of the volume of which this dataset is a copy, in 56 bits; 0 if it has not been marked with one. Ask only
+    /// in the role of a [volume](Role::Volume).
+    #[must_use]
+    pub fn volume_id(&self) -> u64 {
+        Reader(&self.properties.metadata).u64() >> u8::BITS
     }
 
     /// Its decoded metadata.

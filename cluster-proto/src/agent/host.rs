@@ -8,8 +8,8 @@
 //! through [`Agent::local`]. Most methods with a default answer queries from tools.
 
 use super::KeeperStatus;
-use super::Provision;
 use super::peers::{Destination, Endpoint};
+use super::{Provision, Reconciled};
 use crate::bulk::frame::{Body, StreamKey};
 use crate::encryption::Keyring;
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
@@ -310,9 +310,12 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// is this board and the guest.
     fn remove_former_replica(&mut self, _: &ClusterState<B, G, D>, _: (BoardId, GuestId)) {}
 
-    /// Creates the volumes of [new members](ClusterState::is_new_member) that are to be on this board, and deletes
-    /// [discarded](ClusterState::is_discarded) ones. It is called after each log entry and every few seconds.
-    fn provide_member_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) {}
+    /// Makes this board's pool match the cluster state: it creates the volumes of
+    /// [new members](ClusterState::is_new_member), marks datasets that have no ID, and deletes
+    /// [deleted](crate::state::types::CopyRole::Deleted) ones. It is called after each log entry and every few seconds.
+    fn reconcile_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) -> Reconciled {
+        Reconciled::default()
+    }
 
     /// Whether this board's disk has a guest's volumes. This is called for every heartbeat, and must not wait for the
     /// disk.

@@ -59,8 +59,8 @@ pub use keeping::KeeperStatus;
 use load::Loads;
 use outage_clock::OutageClock;
 use peers::{Destination, Endpoint, Linked, PeerTable};
-pub use repairs::Provision;
 use repairs::Repairs;
+pub use repairs::{Provision, Reconciled};
 use twin::TwinDetector;
 use upgrade_lock::UpgradeLock;
 

@@ -9,8 +9,9 @@ use super::readiness::ReadinessCache;
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
 use crate::node::Footprints;
+use crate::state::readiness::Readiness;
 use crate::state::readiness::keeps_volumes;
-use crate::state::types::{DiskSummary, Operation, Phase, Replica, ReplicaObstacle};
+use crate::state::types::{AbsentVolumes, DiskSummary, Operation, Phase, Replica, ReplicaObstacle};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
@@ -29,10 +30,17 @@ const SPARE_MIB: u32 = 4;
 pub enum Provision {
     /// It is to have them: what it lacks is made.
     Make,
-    /// Whether it could have them. A volume of the same name is in the way, unless it is empty.
+    /// Whether it could have them. It can use what is left of a former copy, but no other dataset of the same name.
     Offer,
-    /// The same of a board that had a copy before, and can use what is left of that.
-    OfferAgain,
+}
+
+/// How far a board's pool matches the cluster state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reconciled {
+    /// The detached volumes that name this board, and of which its pool has nothing to keep or to delete.
+    pub absent: AbsentVolumes,
+    /// A deletion has yet to end.
+    pub is_deleting: bool,
 }
 
 /// What a board remembers between two looks. Vacancies are timed by a clock that stands still during outages.
@@ -40,8 +48,10 @@ pub(super) struct Repairs<const G: usize> {
     polled_at: Micros,
     /// When a vacancy last ended. That has changed the boards' free space, so their turns begin again.
     filled_at: Micros,
-    /// The cluster state for which the host was asked to provide members' volumes since the last look.
-    members_provided: Option<Index>,
+    /// The cluster state for which the host was asked to reconcile its volumes since the last look.
+    reconciled: Option<Index>,
+    /// The volumes that this board has reported as absent since then.
+    absent: AbsentVolumes,
     vacant: [Option<Vacant>; G],
     pub(super) keepers: [Option<KeeperTimer>; G],
     /// For each guest, the tenure in which this board has had a copy with no write that the others lack.
@@ -69,7 +79,8 @@ impl<const G: usize> Repairs<G> {
     pub(super) const NONE: Self = Self {
         polled_at: Micros(0),
         filled_at: Micros(0),
-        members_provided: None,
+        reconciled: None,
+        absent: AbsentVolumes::new(),
         vacant: [None; G],
         keepers: [None; G],
         subset_in: [None; G],
@@ -81,7 +92,8 @@ impl<const G: usize> Repairs<G> {
     /// Makes it [`Self::NONE`] in place.
     pub(super) fn reset(&mut self) {
         (self.polled_at, self.filled_at) = (Micros(0), Micros(0));
-        self.members_provided = None;
+        self.reconciled = None;
+        self.absent.clear();
         self.vacant.fill(None);
         self.keepers.fill(None);
         self.subset_in.fill(None);
@@ -95,18 +107,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Agent<A, B, G, D, L>
 {
     /// Tells the node for which guests without an owner this board's disk is not ready, and has the host make it
-    /// ready for new members.
+    /// match the cluster state.
     pub(super) fn report_volumes<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         if self.node.disk_of(self.node.board()).is_none() {
             self.report_disk(host);
         }
-        let (state, board) = (self.node.cluster_state(), self.node.board());
         // The cluster state of a board that has not joined may be old, or only its package's.
         let has_joined = self.node.lease().holds(self.now);
-        if has_joined && self.repairs.members_provided != Some(state.index) {
-            host.provide_member_volumes(state, board);
-            self.repairs.members_provided = Some(state.index);
+        if has_joined && self.repairs.reconciled != Some(self.node.cluster_state().index) {
+            self.reconcile_volumes(host);
         }
+        let (state, board) = (self.node.cluster_state(), self.node.board());
         let waiting = state.guests().filter_map(|(id, _, guest)| {
             let has_copy = || keeps_volumes(state, id, board) || state.has_had_copy(id, board);
             (guest.phase == Phase::Unowned && has_copy()).then_some(id)
@@ -114,6 +125,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let look_up = &mut |id| host.volume_readiness(state, id);
         let report = self.repairs.readiness.report(waiting.collect(), look_up);
         self.node.report_volumes(report);
+    }
+
+    #[inline(never)]
+    fn reconcile_volumes<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        let (state, board) = (self.node.cluster_state(), self.node.board());
+        let Reconciled {
+            absent,
+            is_deleting,
+        } = host.reconcile_volumes(state, board);
+        self.repairs.reconciled = (!is_deleting).then_some(state.index);
+        if !absent.is_empty() && absent != self.repairs.absent {
+            let volumes = absent.clone();
+            self.request_operation(Operation::ConfirmAbsent { board, volumes }, host);
+        }
+        self.repairs.absent = absent;
     }
 
     fn report_disk<H: AgentHost<B, G, D>>(&mut self, host: &H) {
@@ -148,7 +174,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.now.since(self.repairs.polled_at) < POLL_PERIOD {
             return;
         }
-        (self.repairs.polled_at, self.repairs.members_provided) = (self.now, None);
+        (self.repairs.polled_at, self.repairs.reconciled) = (self.now, None);
+        self.repairs.absent.clear();
         self.report_disk(host);
         let mut first = None;
         for at in 0..self.node.copy_slots() {
@@ -308,17 +335,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if set.leaving() == Some(board) {
             return Some(rebuild);
         }
-        let offer = match state.has_had_copy(guest, board) {
-            true => Provision::OfferAgain,
-            false => Provision::Offer,
-        };
-        host.provide_replica(state, (board, guest), offer).ok()?;
+        let offered = host.provide_replica(state, (board, guest), Provision::Offer);
+        offered.ok()?;
         let pool = self.node.disk_of(board).filter(|it| it.has_pool);
         if let Some(pool) = pool.filter(|_| footprint_mib > 0) {
             let space_mib = (pool.free_mib).saturating_add(host.replica_footprint(state, guest)?);
             (space_mib >= footprint_mib.saturating_add(SPARE_MIB)).then_some(())?;
         }
-        if offer == Provision::Offer {
+        // A copy that is made from nothing has no write of its own.
+        if !state.has_had_copy(guest, board)
+            && host.volume_readiness(state, guest) == Readiness::Missing
+        {
             self.repairs.subset_in[guest.at()] = Some(state.tenure(board));
         }
         Some(rebuild)

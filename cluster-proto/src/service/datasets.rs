@@ -3,7 +3,7 @@
 use heapless::Vec;
 
 use super::disk_activity::DiskActivity;
-use crate::ids::GuestId;
+use crate::ids::{GuestId, VolumeId};
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
@@ -14,7 +14,7 @@ pub const MAX_WAITING: usize = 32;
 /// The longest encoding of a report, a page or a job, in bytes.
 pub const MAX_BYTES: usize = 1_200;
 /// The longest encoding of a [`DatasetEntry`]: two names, and its numbers.
-const ENTRY_BYTES: usize = 2 * (2 + crate::manifest::Name::MAX_BYTES) + 58;
+const ENTRY_BYTES: usize = 2 * (2 + crate::manifest::Name::MAX_BYTES) + 66;
 
 const _: () = assert!(9 + PAGE_ENTRIES * ENTRY_BYTES <= MAX_BYTES && MAX_BYTES <= super::PIECE);
 
@@ -137,6 +137,8 @@ record! {
         snapshot: Name,
         /// The ID of a snapshot or template. For a volume, that of what it started as, or 0.
         id: u64,
+        /// The ID with which a volume is marked, if any.
+        volume_id: VolumeId,
         /// When a snapshot or template was made, in seconds since 1970.
         time: u64,
         /// Its size.

@@ -4,7 +4,7 @@
 
 use heapless::Vec;
 
-use crate::ids::BoardId;
+use crate::ids::{BoardId, VolumeId};
 use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::replication::block_version::BlockVersion;
 use crate::state::records::Name;
@@ -66,6 +66,8 @@ tagged! {
     ImportTarget {
         /// A volume.
         0 => Volume {
+            /// The ID of the volume.
+            volume_id: VolumeId,
             /// No space is reserved for it.
             is_thin: bool,
         },
@@ -85,6 +87,8 @@ tagged! {
         0 => Create {
             /// Its name.
             name: Name,
+            /// The ID of the volume.
+            volume_id: VolumeId,
             /// Its size in MiB. A clone is at least as large as its origin.
             mib: u32,
             /// No space is reserved for it.
@@ -166,6 +170,8 @@ tagged! {
         11 => ImportOver {
             /// Its name.
             name: Name,
+            /// The ID of the volume.
+            volume_id: VolumeId,
             /// Its size in MiB, which is at least that of the base.
             mib: u32,
             /// No space is reserved for it.
@@ -197,6 +203,8 @@ tagged! {
         15 => Patch {
             /// The name of the clone, which becomes a thin volume unless `snapshot` is given.
             name: Name,
+            /// The ID of that volume.
+            volume_id: VolumeId,
             /// Its size in MiB, which is at least that of the base.
             mib: u32,
             /// The volume that has the base.
@@ -214,6 +222,8 @@ tagged! {
         16 => CreateReplica {
             /// Its name.
             name: Name,
+            /// The ID of the volume.
+            volume_id: VolumeId,
             /// Its size in MiB.
             mib: u32,
             /// No space is reserved for it.
@@ -228,7 +238,8 @@ tagged! {
             /// Its snapshots are deleted too. Otherwise a volume that has any is refused.
             with_snapshots: bool,
         },
-        /// Replaces an unused volume with another in one step. Snapshots stay with the name.
+        /// Replaces an unused volume with another in one step. Its ID and snapshots stay with the name, and the
+        /// replaced volume gets the ID of the replacement.
         18 => Exchange {
             /// The volume's name.
             name: Name,
@@ -244,6 +255,15 @@ tagged! {
             name: Name,
             /// The guest's volumes.
             volumes: VolumeNames,
+        },
+        /// Marks a volume's dataset with an ID.
+        20 => Mark {
+            /// Its name.
+            name: Name,
+            /// The ID.
+            volume_id: VolumeId,
+            /// It may have another ID, but no user. Otherwise one that has an ID keeps it.
+            replaces: bool,
         },
     }
 }

@@ -4,7 +4,7 @@ use super::ClusterState;
 use super::events::EventKind;
 use super::images::Image;
 use super::records::{Board, Denied, Digest, NO_NUMBER, Name};
-use crate::ids::BoardId;
+use crate::ids::{BoardId, BoardSet};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Makes a board or witness known, or gives it another name. `edition` is that of the description that names it:
@@ -39,7 +39,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Removes a board that runs no guest and keeps no guest's volume. Its tenure ends with it, and so does the wait of
-    /// its guests if it is fenced.
+    /// its guests if it is fenced. The cluster forgets its copies of kept volumes.
     pub(super) fn remove_board(&mut self, board: BoardId) -> Result<u16, Denied> {
         self.board(board).ok_or(Denied::Unknown)?;
         if self.bound_to(board).any(|it| !self.awaits_board(it.0)) {
@@ -74,6 +74,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             guest.settings.allowed.set(board, false);
         }
         self.images.remove_holder(board);
+        self.forget_copies(BoardSet::of(board), |_| true);
         self.boards[board.at()] = None;
         Ok(NO_NUMBER)
     }

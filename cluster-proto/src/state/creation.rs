@@ -2,6 +2,7 @@
 
 use super::ClusterState;
 use super::definition::Definition;
+use super::detached::VolumeFate;
 use super::events::EventKind;
 use super::guest::{Guest, GuestSettings};
 use super::manager::Manager;
@@ -69,6 +70,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let id = self.add_guest(new)?;
         self.note_new_volumes(&new.definition);
+        self.tidy_detached();
         Ok(id.0)
     }
 
@@ -87,7 +89,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::Capacity);
         }
         let plan = self.plan_replicas(None, &new.definition, &new.replicas)?;
-        let id = self.insert_guest(&new.name, new.settings, &new.definition)?;
+        let mut definition = new.definition.clone();
+        let boards = plan.map(|it| it.boards).unwrap_or_default();
+        self.identify_volumes((None, &new.name), &mut definition, boards);
+        let id = self.insert_guest(&new.name, new.settings, &definition)?;
         self.update(id, |guest| {
             (guest.manager, guest.after) = (new.manager, after);
             (guest.policy, guest.protection.wanted) = (new.policy.clone(), new.protection);
@@ -158,16 +163,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::Invalid);
         }
         self.record_operator_event(EventKind::Deleted, None, Some(id));
-        self.remove_guest(id);
+        self.remove_guest(id, VolumeFate::Kept);
         Ok(id.0)
     }
 
-    /// Removes a guest with its definitions, and all that refers to it. Outside this crate, that is only for a private
-    /// copy of the state.
+    /// Removes a guest with its definitions, and all that refers to it. Its volumes get this `fate`.
     #[inline(never)]
-    pub fn remove_guest(&mut self, id: GuestId) {
-        self.protect_released_volumes(id);
+    pub(super) fn remove_guest(&mut self, id: GuestId, fate: VolumeFate) {
+        self.detach_volumes(id, fate);
         self.forget_guest(id);
+        self.tidy_detached();
         self.revoke_access(id);
         self.leave_services(id);
         self.leave_group(id);

@@ -23,6 +23,7 @@ pub mod command;
 mod conversion;
 mod creation;
 mod definition;
+mod detached;
 pub(crate) mod disks;
 mod drafts;
 pub mod events;
@@ -61,19 +62,19 @@ pub(crate) mod start_order;
 pub mod timestamps;
 pub mod types;
 mod updates;
+mod volume_identity;
 mod volumes;
 
 use heapless::Vec;
 pub use images::Images;
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
-use crate::limits::{
-    ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES, STAGED_PARTS,
-};
+use crate::limits::{ANSWERS, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES, STAGED_PARTS};
 use crate::wire::codec::record;
 use announcers::Announcement;
 use cluster_shutdown::ClusterShutdown;
 use definition::Definition;
+use detached::DetachedVolume;
 use disks::BoardDisks;
 use drafts::DraftPart;
 use events::Event;
@@ -149,8 +150,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub groups: [Option<Group>; GROUPS],
     /// The boards that have a pool.
     pub disks: BoardDisks,
-    /// Hashes of the names of removed members' volumes.
-    pub discarded: Ring<u64, DISCARDED_VOLUMES>,
+    /// The volumes that no guest has, oldest first. They count towards `D`.
+    pub detached: Vec<DetachedVolume, D>,
     /// By how much [`Self::guest_slots`] exceeds [`FIRST_GUEST_SLOTS`](crate::limits::FIRST_GUEST_SLOTS).
     pub extra_guest_slots: u16,
     /// The image that holds the configuration's text.
@@ -258,7 +259,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 unreachable: BoardSet(0),
                 groups: [const { None }; GROUPS],
                 disks: BoardDisks::NONE,
-                discarded: Ring::new(),
+                detached: Vec::new(),
                 extra_guest_slots: 0,
                 configuration: None,
                 cluster_shutdown: None,
@@ -294,7 +295,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.unreachable = BoardSet(0);
         self.groups.fill(None);
         self.disks = BoardDisks::NONE;
-        self.discarded.clear();
+        self.detached.clear();
         self.extra_guest_slots = 0;
         self.configuration = None;
         self.cluster_shutdown = None;
@@ -412,7 +413,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             unreachable,
             groups,
             disks,
-            discarded,
+            detached,
             extra_guest_slots,
             configuration,
             cluster_shutdown,
@@ -442,7 +443,8 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.timestamps.clone_from(timestamps);
         self.settings.clone_from(settings);
         self.announcements.clone_from(announcements);
-        self.discarded.clone_from(discarded);
+        self.detached.clear();
+        self.detached.extend(detached.iter().cloned());
         self.placements.records.clone_from(&placements.records);
         self.placements.floor = placements.floor;
         self.placements.moves.copy_from_slice(&placements.moves);

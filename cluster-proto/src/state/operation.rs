@@ -2,6 +2,7 @@
 
 use super::backups::{BackupRecord, Verification};
 use super::class::Class;
+use super::detached::{AbsentVolumes, DetachedVolume};
 use super::drafts::DraftPart;
 use super::groups::GroupSpec;
 use super::guest::{CapLimits, GuestSettings, Revision};
@@ -14,7 +15,9 @@ use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
 use super::site_placements::SitePlacement;
 use super::volumes::VolumeOptionList;
-use crate::ids::{BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId};
+use crate::ids::{
+    BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId,
+};
 use crate::wire::codec::tagged;
 
 tagged! {
@@ -459,6 +462,27 @@ tagged! {
             board: BoardId,
             /// The board whose replica it replaces.
             instead_of: BoardId,
+        },
+        /// Enters a volume that no guest has, once its copies are marked with its ID.
+        73 => RecordVolume {
+            /// The volume, which is to be kept. It replaces the record that has its ID.
+            volume: DetachedVolume,
+        },
+        /// Has boards delete their copies of a kept volume, now or when they return.
+        74 => DeleteVolume {
+            /// Its ID.
+            id: VolumeId,
+            /// Its name.
+            name: Name,
+            /// The boards.
+            boards: BoardSet,
+        },
+        /// A board says that its pool has nothing of these volumes to keep or to delete.
+        75 => ConfirmAbsent {
+            /// The board.
+            board: BoardId,
+            /// The volumes.
+            volumes: AbsentVolumes,
         },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
         65 => Stop {

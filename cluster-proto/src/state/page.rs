@@ -17,7 +17,7 @@ use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
 /// The bytes before an item's value: its cursor and its length.
 pub(super) const ITEM_HEAD: usize = 5;
-/// The records that share an item in the tables of small records: discarded volumes, placements and move counts.
+/// The records that share an item in the tables of small records: placements and move counts.
 pub(super) const RUN: usize = 16;
 
 choice! {
@@ -38,7 +38,7 @@ choice! {
         Services = 8,
         Announcements = 9,
         Groups = 10,
-        Discarded = 11,
+        Detached = 11,
         Placements = 12,
         Moves = 13,
         Events = 14,
@@ -142,7 +142,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Section::Services => SERVICES,
             Section::Announcements => self.announcements.len(),
             Section::Groups => GROUPS,
-            Section::Discarded => self.discarded.len().div_ceil(RUN),
+            Section::Detached => self.detached.len(),
             Section::Placements | Section::Moves => self.placements.records.len().div_ceil(RUN),
             Section::Events => self.events.len(),
             Section::Timestamps => self.timestamps.len(),
@@ -190,7 +190,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Section::Services => put_some(self.services[item].as_ref(), to),
             Section::Announcements => self.announcements[item].put(to),
             Section::Groups => put_some(self.groups[item].as_ref(), to),
-            Section::Discarded => put_run(self.discarded.iter(), item, to),
+            Section::Detached => self.detached[item].put(to),
             Section::Placements => put_run(self.placements.records.iter(), item, to),
             Section::Moves => put_run(self.placements.moves.iter(), item, to),
             Section::Events => put_some(self.events.iter().nth(item), to),
@@ -266,10 +266,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let group = get_valid(from, |it: &Group| it.is_valid(G))?;
                 *slot(&mut self.groups, item)? = Some(group);
             }
-            Section::Discarded => {
-                while from.left() > 0 {
-                    self.discarded.push(Wire::get(from)?);
-                }
+            Section::Detached => {
+                let pushed = self.detached.push(Wire::get(from)?);
+                pushed.map_err(|_| Malformed::Range)?;
             }
             Section::Placements => {
                 while from.left() > 0 {

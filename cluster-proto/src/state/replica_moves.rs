@@ -92,16 +92,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 && self.may_host(id, board, set.first)
                 && self.has_replica_slot(board)
         };
-        // Another guest may have had a volume of the same name there since.
-        let is_taken = |it: &Volume| {
-            it.guest != id
-                && (self.boards_of(it).has(board) || self.has_had_copy(it.guest, board))
-                && self.replicated(id).any(|own| own.name == it.name)
-        };
-        // Only `vacated` forgets a board on which a deleted guest has left such a volume.
+        let is_taken = |it: &Volume| self.volume_on(&it.name, BoardSet::of(board)).is_some();
         self.replicas(id).is_some_and(may_return)
             && self.vacated(id).has(board)
-            && !self.volumes().any(is_taken)
+            && !self.replicated(id).any(is_taken)
     }
 
     /// Has a guest continue from the former copy on `board`. The replica on `instead_of` becomes a former copy.

@@ -5,7 +5,6 @@ use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Denied, Phase, Reason};
 use super::replica_rules::{Declined, ReplicaObstacle, ReplicaRules};
-use super::volumes::Volume;
 use crate::ids::{BoardId, BoardSet, GuestId, Span};
 
 /// A copy that another board may take over.
@@ -115,20 +114,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Remembers that the `former` boards have had a copy of a guest's volumes, which are on the `current` ones now.
     pub(super) fn note_vacated(&mut self, id: GuestId, former: BoardSet, current: BoardSet) {
         self.update(id, |it| it.vacated = (it.vacated | former) - current);
-    }
-
-    /// Notes that a guest gives up its volumes. They stay on their boards, where they must not pass for what another
-    /// guest has left there under the same name.
-    pub(super) fn protect_released_volumes(&mut self, id: GuestId) {
-        for other in (0..).map(GuestId).take(self.guest_slots()) {
-            if other == id || self.vacated(other).is_empty() {
-                continue;
-            }
-            let is_namesake = |it: &&Volume| self.volumes_of(other).any(|own| own.name == it.name);
-            let namesakes = self.volumes_of(id).filter(is_namesake);
-            let taken = namesakes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
-            self.note_vacated(other, BoardSet(0), taken);
-        }
     }
 
     /// The board that measures what a new copy of a guest's volumes takes: the owner, or else the first intact member.

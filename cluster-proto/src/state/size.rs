@@ -13,8 +13,7 @@ use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
 use super::timestamps::LogTimestamp;
 use crate::limits::{
-    ANSWERS, BOARDS, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS, GROUPS, IMAGES, SERVICES,
-    SITE_PLACEMENTS, STAGED_PARTS,
+    ANSWERS, BOARDS, DNS_SERVERS, EVENTS, GROUPS, IMAGES, SERVICES, SITE_PLACEMENTS, STAGED_PARTS,
 };
 use crate::values::devices::{MAX_DISKS, MAX_NIC_RULES, MAX_NICS, Serial};
 use crate::values::{CommandLine, Name};
@@ -36,9 +35,11 @@ const DEFINITION_BYTES: usize =
     3 * ITEM_HEAD + DEFINITION_HEAD_BYTES + 2 + MAX_NICS * NIC_BYTES + 2 + MAX_DISKS * NAME_BYTES;
 /// An event: its index, kind, reason, board, guest, name, epoch, service, size and cap.
 const EVENT_BYTES: usize = 8 + 1 + 1 + 2 + 3 + 2 + Name::MAX_BYTES + 8 + 3 + 2 + 2;
-/// A volume: its name, guest, kind, board, size, image, `read_only`, overlay, serial number and options.
+/// A volume: its ID, name, guest, kind, board, size, image, `read_only`, overlay, serial number and options.
 const VOLUME_BYTES: usize =
-    NAME_BYTES + 2 + 1 + 1 + 4 + size_of::<Digest>() + 1 + 5 + 2 + Serial::MAX_BYTES + 6;
+    8 + NAME_BYTES + 2 + 1 + 1 + 4 + size_of::<Digest>() + 1 + 5 + 2 + Serial::MAX_BYTES + 6;
+/// A detached volume's item: its ID, name, fate and two sets of boards. It takes the place of a guest's volume.
+const _: () = assert!(ITEM_HEAD + 8 + NAME_BYTES + 1 + 2 * 8 <= VOLUME_BYTES);
 /// An image: its digest, size and holders.
 const IMAGE_BYTES: usize = size_of::<Digest>() + 8 + 8;
 /// A site placement: its key, generation, revision and stage.
@@ -67,7 +68,6 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + ANSWERS * item_bytes::<CompletedRequest>()
         + SERVICES * (item_bytes::<Service>() + item_bytes::<Announcement>())
         + GROUPS * item_bytes::<Group>()
-        + table_bytes(DISCARDED_VOLUMES, RUN, size_of::<u64>())
         + table_bytes(SITE_PLACEMENTS, RUN, PLACEMENT_BYTES)
         + table_bytes(SITE_PLACEMENTS, RUN, size_of::<u32>())
 }

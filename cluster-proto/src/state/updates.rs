@@ -3,6 +3,7 @@
 
 use super::ClusterState;
 use super::definition::Definition;
+use super::detached::VolumeFate;
 use super::events::EventKind;
 use super::guest::{Guest, GuestSettings, PendingChange, Revision};
 use super::records::{Denied, Name, Origin, Phase, Wanted};
@@ -87,6 +88,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             true => None,
             false => self.plan_replicas(Some(id), &next, &change.replicas)?,
         };
+        let boards = replicas.map_or(guest.replicas.boards, |it| it.boards);
+        self.identify_volumes((Some(id), &guest.name), &mut next, boards);
         let provided_on = change.provided_on.filter(|_| keeps_set);
         // A change that takes effect at once needs no slot of its own, so it is possible in a full cluster.
         let is_at_once = self.may_promote(id, provided_on);
@@ -112,8 +115,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if is_at_once {
             self.promote(id, &next, pending);
         } else {
+            self.detach_volumes(id, VolumeFate::Kept);
             self.store_definition(definition, id, &next);
             self.update(id, |guest| guest.pending = Some(pending));
+            self.tidy_detached();
         }
         Ok(id.0)
     }
@@ -125,8 +130,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         expected: Revision,
     ) -> Result<u16, Denied> {
         if let Some(pending) = self.guest_at(id, expected)?.pending {
+            self.detach_volumes(id, VolumeFate::Kept);
             self.take_definition(pending.definition);
             self.update(id, |guest| guest.pending = None);
+            self.tidy_detached();
             self.update(id, Guest::advance_revision);
             self.record_operator_event(EventKind::Revised, None, Some(id));
         }
@@ -175,7 +182,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .pending(id)
             .into_iter()
             .flat_map(Definition::replicated);
-        pending.filter(move |new| self.replicated(id).all(|it| it.name != new.name))
+        pending.filter(move |new| self.replicated(id).all(|it| it.id != new.id))
     }
 
     /// False while a guest has an owner, or if no board with its data has its new volumes. It then starts with its
@@ -216,8 +223,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             guest.replicas.boards | guest.replicas.former,
         );
         let replicas = self.inherited_set(id, next, pending);
-        let gains_name = gains_volume_name(self.definition(id), next);
-        self.protect_released_volumes(id);
+        self.detach_volumes(id, VolumeFate::Kept);
         self.note_vacated(id, before, replicas.boards);
         self.take_definition(pending.definition);
         self.store_definition(slot, id, next);
@@ -225,24 +231,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.update(id, |guest| {
             (guest.pending, guest.replicas, guest.strain) = (None, replicas, None);
             (guest.failures, guest.stays, guest.origin) = (0, 0, Origin::Fresh {});
-            // What former boards have under the name of a volume that they never had may be another guest's.
-            if gains_name {
-                guest.vacated = BoardSet(0);
-            }
             if guest.policy.check.is_some() {
                 guest.check.revise();
             }
         });
+        self.tidy_detached();
         self.record_operator_event(EventKind::Replaced, None, Some(id));
     }
-}
-
-/// True if `next` has a volume that the boards of the former copies of `present` have never had.
-fn gains_volume_name(present: &Definition, next: &Definition) -> bool {
-    let is_replicated = |it: &Volume| it.kind == VolumeKind::Replicated;
-    let had_replicas = present.volumes.iter().any(is_replicated);
-    next.volumes.iter().any(|new| {
-        let mut own = present.volumes.iter().filter(|own| own.name == new.name);
-        !own.any(|own| is_replicated(own) || !had_replicas || !is_replicated(new))
-    })
 }

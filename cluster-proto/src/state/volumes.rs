@@ -7,7 +7,7 @@ use heapless::{String, Vec};
 use super::ClusterState;
 use super::definition::Definition;
 use super::records::{Denied, Digest, NO_IMAGE, Name};
-use crate::ids::{BoardId, GuestId, GuestSet};
+use crate::ids::{BoardId, GuestId, GuestSet, VolumeId};
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, Serial};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
@@ -32,6 +32,8 @@ choice! {
 record! {
     /// A guest's disk, and the volume behind it.
     Volume {
+        /// The volume's ID, unless it is ephemeral. The cluster state fills this in.
+        id: VolumeId,
         /// The volume's name.
         name: Name,
         /// The guest in whose definition it is. The cluster state fills this in.
@@ -62,6 +64,7 @@ impl Volume {
         let serial = name.get(..Serial::MAX_BYTES).unwrap_or(&name);
         Self {
             serial: serial.try_into().unwrap_or_default(),
+            id: VolumeId::NONE,
             name,
             guest: GuestId(0),
             kind,
@@ -219,9 +222,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Notes that a definition with volumes has been entered. Boards' earlier reports say nothing about those.
     pub(super) fn note_new_volumes(&mut self, definition: &Definition) {
-        for volume in definition.stored() {
+        if definition.stored().next().is_some() {
             self.volumes_added_at = self.index;
-            self.undo_discard(&volume.name);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Micros,
-    MigrationId, ServiceId, Span, StorageId, Tenure, Term, Uid,
+    MigrationId, ServiceId, Span, StorageId, Tenure, Term, Uid, VolumeId,
 };
 
 /// Why bytes are not a value.
@@ -193,6 +193,7 @@ macro_rules! wrappers {
 wrappers!(
     GuestId,
     Uid,
+    VolumeId,
     Incarnation,
     StorageId,
     Term,

@@ -299,7 +299,6 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
     let bound = max_encoded_bytes(GUESTS, VOLUMES) - max_encoded_bytes(0, 0);
     assert!(bytes <= bound, "{bytes} bytes exceed {bound}");
 
-    (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));
     state.staged = filled(DraftPart {
         draft: 1,
         number: 0,

@@ -14,6 +14,13 @@ fn model(kind: VolumeKind, template: &str) -> NewGuest {
 }
 
 impl Cluster {
+    fn is_deleted(&self, volume: &Volume) -> bool {
+        let role = self.0.copy_role(volume.board, &volume.name, volume.id);
+        role == CopyRole::Deleted {
+            unless_snapshot: true,
+        }
+    }
+
     fn with_volumes(kind: VolumeKind) -> Self {
         Self::with_new_group(group(3, 9), model(kind, "debian"))
     }
@@ -73,7 +80,7 @@ fn only_the_removal_by_its_group_discards_a_members_volumes() {
     assert!(
         volumes
             .iter()
-            .map(|it| cluster.0.is_discarded(&it.name))
+            .map(|it| cluster.is_deleted(it))
             .eq([false, false, true])
     );
     let is_used = |old: &Volume| {
@@ -90,7 +97,15 @@ fn only_the_removal_by_its_group_discards_a_members_volumes() {
     let guest = cluster.stopped("heir", 64);
     cluster.add_volume(guest, volumes[2].clone());
     cluster.done(Operation::DeleteGuest { guest });
-    assert!(!cluster.0.is_discarded(&volumes[2].name));
+    let kept = cluster
+        .0
+        .kept_volumes()
+        .find(|it| it.name == volumes[2].name);
+    assert_ne!(
+        kept.unwrap().id,
+        volumes[2].id,
+        "a namesake is not deleted with it"
+    );
 }
 
 #[test]
@@ -111,7 +126,7 @@ fn a_roll_gives_new_members_clones_of_the_new_template() {
     });
     assert_eq!(cluster.settle(), 3);
     assert!(cluster.0.template_users("debian").is_empty());
-    assert!(old.iter().all(|it| cluster.0.is_discarded(&it.name)));
+    assert!(old.iter().all(|it| cluster.is_deleted(it)));
     assert!(
         cluster.0.replicas(guest).is_some(),
         "the model keeps its volume"

@@ -92,7 +92,8 @@ impl Pass {
             announcements,
             unreachable,
             groups,
-            discarded,
+            // Boards find what is left of these volumes, and report it as foreign.
+            discarded: _,
             configuration,
             cluster_shutdown,
             // See `map_guests`.
@@ -153,7 +154,6 @@ impl Pass {
             };
             self.put(&mut state.groups, at, group)?;
         }
-        self.push_all(&mut state.discarded, discarded.iter().copied().map(Ok))?;
         self.set(&mut state.configuration, configuration)?;
         self.set(&mut state.cluster_shutdown, cluster_shutdown)?;
         self.map_guests(old, manifest, state)?;

@@ -29,6 +29,7 @@ pub mod volumes {
         VolumeCopy, disk, disk_of, disks, expected_boards, hosts, is_to_run, mib, name_list,
         no_disk, no_volume,
     };
+    pub use crate::operations::volumes::identity::{NewCopies, adopt, adopt_as_new};
     pub use crate::operations::volumes::provision::ChosenBoards;
     pub use crate::operations::volumes::source::users;
     pub use crate::operations::volumes::task::{exchange, run_when_released, wire_name};

@@ -163,6 +163,7 @@ fn the_volumes_of_a_pool() {
         json!({
             "name": name, "bytes": mib << 20, "used_bytes": used_kib << 10, "snapshot_bytes": 0,
             "read_only": false, "ready": true, "used": used_kib > 0, "thin": thin,
+            "role": if used_kib > 0 { "attached" } else { "kept" },
         })
     };
     let volumes = [

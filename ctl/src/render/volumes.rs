@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use hearth_client::volumes::VolumeRole;
 use hearth_client::volumes::{
     CheckReport, Difference, Disk, Exported, Grown, VolumeChanged, VolumeInfo, VolumeList,
 };
@@ -64,6 +65,9 @@ fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
     for it in &disk.interrupted {
         rows.push(volume_row(it, "import interrupted"));
     }
+    for it in &disk.deleting {
+        rows.push(volume_row(it, "is being deleted"));
+    }
     for it in &disk.templates {
         let (size, used) = (Size(it.bytes), Size(it.used_bytes));
         rows.push(row!["", it.name, size, used, "-", "-", "template"]);
@@ -75,10 +79,12 @@ fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
 }
 
 fn state(volume: &VolumeInfo) -> &'static str {
-    match (volume.ready, volume.used) {
-        (false, _) => "is being created",
-        (true, true) => "",
-        (true, false) => "unused",
+    match volume.role {
+        _ if !volume.ready => "is being created",
+        _ if volume.used => "",
+        VolumeRole::Former => "unused, former copy",
+        VolumeRole::Foreign => "unused, foreign",
+        _ => "unused",
     }
 }
 

@@ -197,9 +197,15 @@ impl Boards {
 
     /// Gives each board a disk with these volumes of guests.
     pub fn equip(&self, volumes: &[&str]) {
+        let state = self.cluster_state();
         for board in &mut self.cluster.lock().boards {
             let disk = board.disk.insert(Disk::default());
             volumes.iter().for_each(|it| disk.put(it, vec![0; 1 << 20]));
+            for known in state.volumes() {
+                if let Some(volume) = disk.volumes.get_mut(known.name.as_str()) {
+                    volume.id = known.id;
+                }
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{
-    self, Attention, JournalLost, KeeperStatus, Provision, RestoreProgress,
+    self, Attention, JournalLost, KeeperStatus, Provision, Reconciled, RestoreProgress,
 };
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
 use cluster_proto::encryption::Keyring;
@@ -307,9 +307,9 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host.volumes().remove_former(cluster, board, guest);
     }
 
-    fn provide_member_volumes(&mut self, cluster: &BoardClusterState, board: BoardId) {
-        self.host.volumes().provide_for_members(cluster, board);
+    fn reconcile_volumes(&mut self, cluster: &BoardClusterState, board: BoardId) -> Reconciled {
         self.host.volumes().mark_trial_volumes(cluster, board);
+        self.host.volumes().reconcile(cluster, board)
     }
 
     fn compare_volumes(&mut self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {

@@ -16,6 +16,7 @@ use super::host::MemberHost;
 use super::services::BalancerSync;
 use super::state::AgentState;
 use super::{arrivals, saves};
+use crate::disk::VolumeError;
 use crate::guests::{GuestEvent, GuestSlot};
 use crate::limits::BoardClusterState;
 use crate::net::Batch;
@@ -93,6 +94,11 @@ impl<H: MemberHost> Turn<'_, H> {
 
     /// A guest must never boot from an outdated replica, since it would lose writes that it has acknowledged.
     fn check_volumes(&self, guest: GuestId, cluster: &BoardClusterState) -> Result<(), Reason> {
+        if let Some(volume) = self.host.volumes().displaced_volume(cluster, guest) {
+            let (name, why) = (&volume.name, VolumeError::Foreign);
+            warn!("guest {guest} cannot be started: its volume {name}: {why}");
+            return Err(Reason::NoVolume);
+        }
         let replication = self.host.replication();
         if cluster.replicas(guest).is_some()
             && let Err(error) = replication.prepare(cluster, guest)

@@ -232,6 +232,8 @@ pub enum VolumeError {
     NoPool,
     /// The pool has no volume of that name.
     Unknown,
+    /// The pool has another volume under that name.
+    Foreign,
     /// The volume has another holder.
     Taken,
     /// The volume is read-only, and so cannot be a replica.
@@ -247,7 +249,7 @@ pub enum VolumeError {
 impl VolumeError {
     /// Returns true if the volume does not exist on this board.
     pub fn is_absent(self) -> bool {
-        matches!(self, Self::NoPool | Self::Unknown)
+        matches!(self, Self::NoPool | Self::Unknown | Self::Foreign)
     }
 }
 
@@ -256,6 +258,7 @@ impl fmt::Display for VolumeError {
         f.write_str(match self {
             Self::NoPool => "this board has no working disk with volumes",
             Self::Unknown => "this board's disk has no such volume",
+            Self::Foreign => "this board's disk has another volume of that name",
             Self::Taken => "another guest has it",
             Self::ReadOnly => "it is read-only, and cannot be replicated",
             Self::Incomplete => {

@@ -20,7 +20,7 @@ use core::sync::atomic::{AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::encryption::Keyring;
-use cluster_proto::ids::{Epoch, GuestId, Span};
+use cluster_proto::ids::{Epoch, GuestId, Span, VolumeId};
 use cluster_proto::limits::GUESTS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::state::types::{Reason, SetChange};
@@ -60,6 +60,8 @@ struct Replica<D: 'static> {
     group: ReplicaGroup<PoolStore<GroupDisk<D>>>,
     /// The volumes as the guest's devices address them.
     volumes: Vec<VolumeName>,
+    /// Their IDs.
+    ids: Vec<VolumeId>,
     /// The guest's slot, if the guest is on this board.
     guest_slot: Option<usize>,
     endpoints: Endpoints,

@@ -4,7 +4,7 @@
 //! jobs in short steps, and nobody waits for them. In reading order:
 //! - `pool`: the jobs themselves. `jobs`: their effects and results.
 //! - `transfers`: the streams of imports and exports.
-//! - `provision`, `members`: the volumes that the board makes by itself. `report`: the disk's state.
+//! - `provision`, `reconcile`: what the board does by itself. `report`: the disk's state.
 //! - `context`, `board_host`: the rest of the board.
 //!
 //! **Lock order.** The agent, the jobs, replication, the pool, the disk.
@@ -12,9 +12,9 @@
 mod board_host;
 mod context;
 mod jobs;
-mod members;
 mod pool;
 mod provision;
+mod reconcile;
 mod report;
 mod transfers;
 
@@ -22,19 +22,20 @@ use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 
-use cluster_proto::agent::Provision;
 use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::agent::{Provision, Reconciled};
 use cluster_proto::bulk::BATCH;
 use cluster_proto::bulk::frame::Addressee;
-use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId};
+use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId, VolumeId};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::ReplicaObstacle;
+use cluster_proto::state::types::{ReplicaObstacle, Volume};
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use spin::Once;
+use storage::VolumeName;
 
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{BoardDisk, DiskDriver};
@@ -50,10 +51,9 @@ use context::Context;
 pub use jobs::Effect;
 pub use pool::{JobHost, PoolJobs, PoolRunner, RollbackTarget, VolumeUser, take_snapshot};
 pub(crate) use pool::{MAX_JOBS, delete_dataset, free_bytes};
+pub use reconcile::Differences;
 pub use transfers::{ToolLink, Transfers};
 
-/// How many jobs for members are started at once, which leaves room for those of tools.
-const MEMBER_JOBS: usize = 4;
 /// The frames that one poll takes from the inbox.
 const RECEIVE_BATCH: usize = 2 * BATCH;
 /// On a board with guests, a poll is followed by a pause of its duration divided by this, in which vCPUs can run.
@@ -186,7 +186,10 @@ impl<D: DiskDriver> Volumes<D> {
         let queue = self.context.get().and_then(|it| it.pool.lock());
         queue.is_some_and(|queue| {
             let mut gained = cluster.gained_volumes(guest);
-            gained.any(|it| queue.pool().find(&it.name).is_none())
+            gained.any(|it| {
+                let dataset = queue.pool().find(&it.name);
+                dataset.is_none_or(|found| !it.owns_dataset(VolumeId(found.volume_id())))
+            })
         })
     }
 
@@ -202,14 +205,7 @@ impl<D: DiskDriver> Volumes<D> {
         provision: Provision,
     ) -> Result<(), ReplicaObstacle> {
         let context = self.context.get().ok_or(ReplicaObstacle::NoDisk)?;
-        let is_empty = |name: &str| {
-            let ask = |state: &mut State| {
-                let (jobs, host) = (&mut state.pool, &mut BoardHost::new(context));
-                provision::is_empty(&mut PoolRunner { jobs, host }, name)
-            };
-            self.with_state(ask) == Some(true)
-        };
-        let task = provision::next_task(context, cluster, board, guest, provision, &is_empty)?;
+        let task = provision::next_task(context, cluster, board, guest, provision)?;
         if let Some(task) = task.filter(|_| provision == Provision::Make) {
             self.start_own_job(task);
         }
@@ -239,25 +235,41 @@ impl<D: DiskDriver> Volumes<D> {
         }
     }
 
-    /// Starts to clone the volumes of new members, and to delete those of removed ones. `board` is this board.
+    /// Starts the jobs that make the pool match the cluster state. `board` is this board.
     #[cold]
-    pub fn provide_for_members(&self, cluster: &BoardClusterState, board: BoardId) {
-        let Some(Context { pool, .. }) = self.context.get() else {
-            return;
-        };
-        let new = cluster
-            .groups()
-            .flat_map(|it| it.1.members.iter())
-            .filter(|it| cluster.is_new_member(*it));
-        new.flat_map(|it| cluster.volumes_of(it))
-            .filter_map(|volume| members::creation(pool.lock()?.pool(), cluster, board, volume))
-            .take(MEMBER_JOBS)
-            .for_each(|task| self.start_own_job(task));
-        for task in
-            (0..MEMBER_JOBS).map_while(|at| members::removal(pool.lock()?.pool(), cluster, at))
-        {
-            self.start_own_job(task);
-        }
+    pub fn reconcile(&self, cluster: &BoardClusterState, board: BoardId) -> Reconciled {
+        // A pool that cannot be changed, or has lost its disk, says nothing about its volumes.
+        let context = self.context.get();
+        let context = context.filter(|it| !it.disk.is_read_only() && !it.disk.has_failed());
+        let found = self.with_state(|state| {
+            let Context { disk, pool, .. } = context?;
+            let is_open = |name: &str| {
+                VolumeName::new(name).is_some_and(|it| disk.holders().of(&it).is_some())
+            };
+            let queue = pool.lock().filter(|it| !it.is_disk_lost())?;
+            let pool = Some(queue.pool()).filter(|it| it.health().failure.is_none())?;
+            Some(Differences::find(
+                (pool, &state.pool),
+                (cluster, board),
+                &is_open,
+            ))
+        });
+        let Differences { tasks, outcome } = found.flatten().unwrap_or_default();
+        tasks.into_iter().for_each(|it| self.start_own_job(it));
+        outcome
+    }
+
+    /// A volume of a guest under whose name this board's pool has another one.
+    pub fn displaced_volume<'a>(
+        &self,
+        cluster: &'a BoardClusterState,
+        guest: GuestId,
+    ) -> Option<&'a Volume> {
+        let queue = self.context.get()?.pool.lock()?;
+        cluster.definition(guest).stored().find(|it| {
+            let dataset = queue.pool().find(&it.name);
+            dataset.is_some_and(|found| !it.owns_dataset(VolumeId(found.volume_id())))
+        })
     }
 
     /// Tells the pool which of its volumes belong to trial restores, so that it deletes them when it is full.

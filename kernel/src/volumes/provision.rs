@@ -3,11 +3,11 @@
 use alloc::vec::Vec;
 
 use cluster_proto::agent::Provision;
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{Manager, ReplicaObstacle, Volume, VolumeKind};
+use cluster_proto::state::types::{CopyRole, Manager, ReplicaObstacle, Volume, VolumeKind};
 use storage::VolumeName;
 use storage::dataset_info::{Role, find, snapshots};
 use storage::{CHUNK_BYTES, DatasetId, Kind, Pool};
@@ -26,6 +26,7 @@ const BYTES_PER_NODE_BYTE: u64 = 256;
 /// A complete volume on the disk.
 struct Stored {
     bytes: u64,
+    id: VolumeId,
     is_read_only: bool,
     is_thin: bool,
     has_snapshots: bool,
@@ -38,6 +39,7 @@ fn stored(board: &Context<impl DiskDriver>, name: &VolumeName) -> Option<Stored>
     let metadata = dataset.metadata();
     Some(Stored {
         bytes: size(dataset),
+        id: VolumeId(dataset.volume_id()),
         is_read_only: metadata.is_read_only,
         is_thin: dataset.properties.kind == Kind::Thin,
         has_snapshots: snapshots(queue.pool(), name.as_str()).next().is_some(),
@@ -58,7 +60,8 @@ pub fn readiness(
         .filter(|it| it.kind != VolumeKind::Ephemeral)
     {
         let name = VolumeName::new(&volume.name).filter(|it| !is_creating(it.as_str()));
-        let Some(Stored { replica, .. }) = name.and_then(|it| stored(board, &it)) else {
+        let stored = name.and_then(|it| stored(board, &it));
+        let Some(Stored { replica, .. }) = stored.filter(|it| volume.owns_dataset(it.id)) else {
             return Readiness::Missing;
         };
         is_incomplete |= replica.is_some_and(|it| it.is_incomplete());
@@ -119,7 +122,6 @@ pub fn next_task(
     id: BoardId,
     guest: GuestId,
     provision: Provision,
-    is_empty: &dyn Fn(&str) -> bool,
 ) -> Result<Option<JobTask>, ReplicaObstacle> {
     let (mut space, mut first) = (Space::of(board)?, None);
     let sizes = state.replicas(guest).map_or(&[][..], |it| &it.sizes);
@@ -130,12 +132,17 @@ pub fn next_task(
         let name = VolumeName::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
         let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);
         let holder = board.disk.holders().of(&name);
-        // Such a volume is left when a board was to get a copy, and has lost that before its first resync.
-        let is_blank = |it: &Stored| {
-            let is_unused = holder.is_none() && !it.is_read_only && !it.has_snapshots;
-            is_unused && it.bytes <= bytes && is_empty(&volume.name)
+        if provision == Provision::Make && state.boards_deleting(&volume.name).has(id) {
+            // What is in the way is about to be deleted.
+            return Ok(None);
+        }
+        let is_in_the_way = |it: &Stored| {
+            let is_held = match provision {
+                Provision::Make => matches!(holder, Some(Holder::Guest(_))),
+                Provision::Offer => holder.is_some(),
+            };
+            is_held || it.is_read_only || state.dataset_id(id, &volume.name, it.id) != volume.id
         };
-        let is_in_the_way = |it: &Stored| !may_overwrite(it, holder, provision) && !is_blank(it);
         if is_anothers(state, id, volume) || stored.as_ref().is_some_and(is_in_the_way) {
             return Err(ReplicaObstacle::NameTaken);
         }
@@ -153,6 +160,7 @@ pub fn next_task(
             _ if matches!(holder, Some(Holder::PoolJob(_))) => None,
             None => Some(JobTask::CreateReplica {
                 name,
+                volume_id: volume.id,
                 mib,
                 is_thin,
                 origin: template(board, volume, bytes),
@@ -161,17 +169,6 @@ pub fn next_task(
         });
     }
     Ok(first)
-}
-
-/// Whether the pool has a complete volume of that name without any data.
-pub fn is_empty(jobs: &mut PoolRunner<'_>, name: &str) -> bool {
-    let is_creating = jobs.jobs.is_creating(name);
-    let (pool, figures) = (jobs.host.queue().pool(), &mut jobs.jobs.figures);
-    figures.update(pool);
-    !is_creating
-        && pool
-            .find(name)
-            .is_some_and(|it| figures.used_bytes(pool, it.id) == 0)
 }
 
 /// Whether another guest has a volume of the same name on the board `id`, or gets one with its pending change.
@@ -237,9 +234,9 @@ pub fn former_removal(
         let Some(stored) = stored(board, &name) else {
             continue;
         };
-        let holder = board.disk.holders().of(&name);
-        if is_anothers(state, id, volume)
-            || !may_overwrite(&stored, holder, Provision::OfferAgain)
+        if state.copy_role(id, &volume.name, stored.id) != CopyRole::Former
+            || stored.id != volume.id
+            || board.disk.holders().of(&name).is_some()
             || (board.pool.lock()).is_some_and(|it| has_kept_snapshots(it.pool(), &volume.name))
         {
             return None;
@@ -263,6 +260,7 @@ pub fn trial_volumes(pool: &Pool, state: &BoardClusterState, id: BoardId) -> Vec
         .filter(|it| !is_anothers(state, id, it) && !has_kept_snapshots(pool, &it.name))
         .filter_map(|it| {
             find(pool, Role::Volume(&it.name))
+                .filter(|found| found.volume_id() == it.id.0)
                 .or_else(|| find(pool, Role::IncompleteVolume(&it.name)))
         })
         .map(|it| it.id)
@@ -274,17 +272,4 @@ fn template(board: &Context<impl DiskDriver>, volume: &Volume, bytes: u64) -> Op
     let name = volume.options.template.clone()?;
     let fits = size(find(board.pool.lock()?.pool(), Role::Template(&name))?) <= bytes;
     fits.then_some(Origin::Template { name })
-}
-
-/// Whether a volume that is no other guest's may become the replica. A new or imported volume has no generation.
-fn may_overwrite(volume: &Stored, holder: Option<Holder>, provision: Provision) -> bool {
-    !volume.is_read_only
-        && match provision {
-            Provision::Make => !matches!(holder, Some(Holder::Guest(_))),
-            Provision::Offer => false,
-            Provision::OfferAgain => {
-                let was_replica = |it: ReplicaMetadata| it.generation != 0 || it.is_incomplete();
-                holder.is_none() && volume.replica.is_some_and(was_replica)
-            }
-        }
 }

@@ -108,11 +108,12 @@ impl Boards {
         let lineage =
             Lineage::seeded(test_kit::imported_id(bytes, mib), IMPORT_POSITION).to_bytes();
         metadata.replication[Lineage::OFFSET..][..Lineage::BYTES].copy_from_slice(&lineage);
-        let (id, metadata) = (
-            self.queue(board).pool().find(name).expect("it exists").id,
-            metadata.encode(),
-        );
-        self.edit(board, move |pool| pool.set_metadata(id, &metadata));
+        let id = self.queue(board).pool().find(name).expect("it exists").id;
+        self.edit(board, move |pool| {
+            // Its board may have marked it by now.
+            let metadata = metadata.of_volume(pool.get(id)?.volume_id());
+            pool.set_metadata(id, &metadata.encode())
+        });
     }
 
     /// The size of a dataset in bytes, if the board has it.

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::agent::Reconciled;
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use cluster_proto::service::datasets::{DiskFormat, DiskReport};
 use cluster_proto::service::jobs::JobTask;
-use cluster_proto::state::types::{Reason, VolumeKind};
+use cluster_proto::state::types::CopyRole;
+use cluster_proto::state::types::Reason;
 
 use crate::FullState;
 use crate::import::Import;
@@ -16,6 +18,8 @@ pub(crate) const DISK_MIB: usize = 64;
 /// A volume on a fake disk.
 #[derive(Clone, Default)]
 pub struct Volume {
+    /// The ID that it is marked with.
+    pub id: VolumeId,
     /// Its contents.
     pub bytes: Vec<u8>,
     /// Whether it has been a member of an in-sync set.
@@ -106,9 +110,13 @@ impl Disk {
         here: BoardId,
     ) -> Result<(), Reason> {
         let volumes = state.all_volumes();
-        let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
-        let names: Vec<_> = its.map(|it| it.name.to_string()).collect();
-        if !names.iter().all(|name| self.volumes.contains_key(name)) {
+        let its = Vec::from_iter(volumes.filter(|it| it.guest == guest && it.is_stored()));
+        let names: Vec<_> = its.iter().map(|it| it.name.to_string()).collect();
+        let is_missing = |volume: &&cluster_proto::state::types::Volume| {
+            let found = self.volumes.get(volume.name.as_str());
+            found.is_none_or(|it| !volume.owns_dataset(it.id))
+        };
+        if its.iter().any(is_missing) {
             return Err(Reason::NoVolume);
         }
         let set = state.replicas(guest);
@@ -129,11 +137,37 @@ impl Disk {
         self.open.values().flatten().any(|it| it == name)
     }
 
-    /// Creates a volume, or replaces one.
+    /// Marks, deletes and reports volumes as a board does.
+    pub(crate) fn reconcile(&mut self, state: &FullState, here: BoardId) -> Reconciled {
+        for (name, volume) in &mut self.volumes {
+            volume.id = state.dataset_id(here, name, volume.id);
+        }
+        let mut outcome = Reconciled::default();
+        for volume in state.detached.iter().filter(|it| it.boards.has(here)) {
+            let name = volume.name.as_str();
+            let found = self.volumes.get(name).filter(|it| it.id == volume.id);
+            match found.map(|it| (state.copy_role(here, name, it.id), it.snapshots.is_empty())) {
+                Some(_) if volume.is_kept() => continue,
+                Some(_) if self.is_open(name) || self.pool.hangs => continue,
+                Some((CopyRole::Deleted { unless_snapshot }, is_bare))
+                    if is_bare || !unless_snapshot =>
+                {
+                    self.volumes.remove(name);
+                }
+                _ => {}
+            }
+            _ = outcome.absent.push(volume.id);
+        }
+        outcome
+    }
+
+    /// Creates a volume without an ID, as an offline command does, or replaces the contents of one.
     pub fn put(&mut self, name: &str, bytes: Vec<u8>) {
+        let id = self.volumes.get(name).map(|it| it.id).unwrap_or_default();
         self.volumes.insert(
             name.into(),
             Volume {
+                id,
                 bytes,
                 ..Volume::default()
             },

@@ -2,7 +2,7 @@
 
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{
-    AgentHost, Attention, GuestHost, Provision, RestoreProgress, StreamPeer,
+    AgentHost, Attention, GuestHost, Provision, Reconciled, RestoreProgress, StreamPeer,
 };
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
 use cluster_proto::encryption::Keyring;
@@ -413,6 +413,14 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     ) -> Result<(), ReplicaObstacle> {
         self.board.provision = Some(provision);
         self.board.replica_obstacle.map_or(Ok(()), Err)
+    }
+
+    fn reconcile_volumes(&mut self, state: &FullState, board: BoardId) -> Reconciled {
+        match (&self.board.jobs, &mut self.board.disk) {
+            (Some(jobs), _) => jobs.reconcile(state, board),
+            (None, Some(disk)) => disk.reconcile(state, board),
+            (None, None) => Reconciled::default(),
+        }
     }
 
     fn pool_free_bytes(&self) -> Option<u64> {

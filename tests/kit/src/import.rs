@@ -45,10 +45,21 @@ impl Import {
                 name, mib, target, ..
             } => (name, mib, target, None, None),
             JobTask::ImportOver {
-                name, mib, is_thin, ..
-            } => (name, mib, ImportTarget::Volume { is_thin }, None, None),
+                name,
+                volume_id,
+                mib,
+                is_thin,
+                ..
+            } => (
+                name,
+                mib,
+                ImportTarget::Volume { volume_id, is_thin },
+                None,
+                None,
+            ),
             JobTask::Patch {
                 name,
+                volume_id,
                 mib,
                 volume,
                 base,
@@ -64,7 +75,10 @@ impl Import {
                 (
                     name,
                     mib,
-                    ImportTarget::Volume { is_thin: true },
+                    ImportTarget::Volume {
+                        volume_id,
+                        is_thin: true,
+                    },
                     base,
                     snapshot,
                 )
@@ -147,10 +161,11 @@ impl Import {
                     bytes,
                 });
             }
-            (ImportTarget::Volume { is_thin }, None) => {
+            (ImportTarget::Volume { volume_id, is_thin }, None) => {
                 _ = disk.volumes.insert(
                     name,
                     Volume {
+                        id: volume_id,
                         bytes,
                         is_thin,
                         ..Volume::default()

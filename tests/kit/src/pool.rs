@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{GuestId, VolumeId};
 use cluster_proto::service::datasets::{
     DatasetEntry, DatasetKind, DatasetPage, DiskReport, PAGE_ENTRIES,
 };
@@ -24,6 +24,7 @@ fn entry(kind: DatasetKind, name: &str, bytes: &[u8]) -> DatasetEntry {
         name: name.try_into().expect("a short name"),
         snapshot: Name::new(),
         id: 0,
+        volume_id: VolumeId::NONE,
         time: 0,
         bytes: bytes.len() as u64,
         used_bytes: used_bytes(bytes),
@@ -94,6 +95,7 @@ impl Disk {
                 .filter(|it| it.bytes != volume.bytes);
             all.push(DatasetEntry {
                 snapshot_bytes: Some(differing.map(|it| used_bytes(&it.bytes)).sum()),
+                volume_id: volume.id,
                 is_thin: volume.is_thin,
                 is_taken: self.is_open(name) || is_unfinished,
                 is_ready: !is_unfinished,
@@ -211,12 +213,14 @@ impl Disk {
             })?,
             JobTask::Create {
                 name,
+                volume_id,
                 mib,
                 is_thin,
                 origin,
             }
             | JobTask::CreateReplica {
                 name,
+                volume_id,
                 mib,
                 is_thin,
                 origin,
@@ -231,12 +235,16 @@ impl Disk {
                 all.insert(
                     name.to_string(),
                     Volume {
+                        id: *volume_id,
                         bytes,
                         is_thin: *is_thin,
                         ..Volume::default()
                     },
                 );
             }
+            JobTask::Mark {
+                name, volume_id, ..
+            } => change(std::slice::from_ref(name), &mut |it| it.id = *volume_id)?,
             JobTask::DeleteTemplate { name } => pool.templates.retain(|it| *it.name != **name),
             JobTask::Scrub { volume } => change(volume.as_slice(), &mut |it| {
                 pool.report.scrub.checked_bytes = used_bytes(&it.bytes)
@@ -266,7 +274,7 @@ impl Disk {
     }
 }
 
-/// The snapshots stay with the name, and neither volume is a replica afterwards.
+/// The ID and the snapshots stay with the name, and neither volume is a replica afterwards.
 fn exchange(
     all: &mut BTreeMap<String, Volume>,
     name: &str,
@@ -283,6 +291,7 @@ fn exchange(
         is_replica: false,
         ..all.remove(it).unwrap_or_default()
     });
+    std::mem::swap(&mut old.id, &mut new.id);
     new.snapshots = std::mem::take(&mut old.snapshots);
     all.extend([(keep_as.into(), old), (name.into(), new)]);
     Ok(())

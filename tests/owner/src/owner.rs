@@ -96,6 +96,8 @@ pub struct Owner {
     pub old_cards: BTreeMap<usize, FakeDisk>,
     /// The contents of guests' snapshots, backups and saved files, by the guest and the snapshot's name.
     pub kept: BTreeMap<(Mac, String), Contents>,
+    /// The name of a guest that was deleted with its volumes, which the next new guest takes.
+    pub freed_name: Option<String>,
     /// How often each guest that has no reason to reboot has booted.
     boots: BTreeMap<Mac, u32>,
     names_used: u32,
@@ -134,6 +136,7 @@ impl Owner {
             has_template: false,
             old_cards: BTreeMap::new(),
             kept: BTreeMap::new(),
+            freed_name: None,
             boots: BTreeMap::new(),
             names_used: 0,
         }

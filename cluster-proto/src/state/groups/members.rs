@@ -9,6 +9,7 @@ use crate::ids::{GroupId, GuestId, GuestSet};
 use crate::limits::GROUP_SIZE_MAX;
 use crate::state::ClusterState;
 use crate::state::addresses::NicAddress;
+use crate::state::detached::VolumeFate;
 use crate::state::events::EventKind;
 use crate::state::guest::GuestSettings;
 use crate::state::machine_options::PowerOffAction;
@@ -88,13 +89,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
             Step::Remove(member) => {
                 self.record_member_event(EventKind::MemberRemoved, member);
-                self.discard_volumes(member);
-                self.remove_guest(member);
+                self.remove_guest(member, VolumeFate::DeletedUnlessSnapshot);
             }
             Step::Delete => {
                 self.record_group_event(EventKind::GroupDeleted, Reason::Operator, id);
                 let template = self.groups[id.at()].take()?.template;
-                self.remove_guest(template);
+                self.remove_guest(template, VolumeFate::Kept);
             }
         }
         Some(())

@@ -12,6 +12,7 @@ pub use plan::GroupObstacle;
 use super::ClusterState;
 use super::addresses::{AddressRange, AddressUser};
 use super::creation::NewGuest;
+use super::detached::VolumeFate;
 use super::events::EventKind;
 use super::manager::Manager;
 use super::records::{Denied, Name, Reason, Wanted};
@@ -346,7 +347,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.make_placeholders(id, rules);
         }
         if let Some(former) = former {
-            self.remove_guest(former);
+            self.remove_guest(former, VolumeFate::Kept);
         }
         Ok(id)
     }

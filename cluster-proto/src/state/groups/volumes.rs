@@ -6,11 +6,9 @@
 
 use core::fmt::Write as _;
 
-use heapless::Vec;
-
 use super::Group;
 use crate::checksum::fnv1a;
-use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
 use crate::placement::{Verdict, fits_somewhere, has_disk_volumes, verdict};
 use crate::state::ClusterState;
 use crate::state::definition::Definition;
@@ -19,7 +17,6 @@ use crate::state::records::{NO_IMAGE, Name, Phase, Reason, Wanted};
 use crate::state::replica_rules::ReplicaRules;
 use crate::state::replicas::{ReplicaPlan, Replicas};
 use crate::state::volumes::{Volume, VolumeKind};
-use crate::values::devices::MAX_GUEST_DISKS;
 
 /// The end of a member's volume's name: a hyphen and eight hexadecimal digits.
 const SUFFIX_BYTES: usize = 9;
@@ -107,6 +104,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         for volume in volumes.filter(|it| it.is_stored()) {
             (volume.kind, volume.board, volume.image) =
                 (VolumeKind::Ephemeral, BoardId(0), NO_IMAGE);
+            volume.id = VolumeId::NONE;
         }
     }
 
@@ -237,35 +235,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     fnv1a(volume.name.as_bytes()),
                     fnv1a(template.as_bytes()),
                 ];
-                let suffix = fnv1a(seeds.map(u64::to_le_bytes).as_flattened()) >> u32::BITS;
-                volume.name = volume_name(&name, &volume.name, suffix as u32);
+                let hash = fnv1a(seeds.map(u64::to_le_bytes).as_flattened());
+                volume.name = volume_name(&name, &volume.name, (hash >> u32::BITS) as u32);
                 (volume.kind, volume.board) = (kind, boards.first);
+                volume.id = VolumeId::from_random(hash);
             }
         }
-    }
-
-    /// Tells the boards to delete the volumes of a member that its group removes.
-    pub(super) fn discard_volumes(&mut self, member: GuestId) {
-        let stored = self.definition(member).stored();
-        let hashes: Vec<u64, MAX_GUEST_DISKS> =
-            stored.map(|it| fnv1a(it.name.as_bytes())).collect();
-        hashes.into_iter().for_each(|it| self.discarded.push(it));
-    }
-
-    /// A former member's volume that a guest takes over must outlive that guest, like any other.
-    pub(in crate::state) fn undo_discard(&mut self, name: &str) {
-        let hash = fnv1a(name.as_bytes());
-        for entry in self.discarded.items.iter_mut().filter(|it| **it == hash) {
-            *entry = 0;
-        }
-    }
-
-    /// True if the volume `name` belonged to a member that its group has recently removed, and no guest has it now.
-    ///
-    /// That the state lacks a volume is never a reason to delete it, since a reform may have gone back in time.
-    #[must_use]
-    pub fn is_discarded(&self, name: &str) -> bool {
-        let hash = fnv1a(name.as_bytes());
-        self.discarded.iter().any(|it| *it == hash) && self.all_volumes().all(|it| it.name != name)
+        self.tidy_detached();
     }
 }

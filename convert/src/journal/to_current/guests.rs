@@ -58,6 +58,7 @@ impl Pass {
         if self.writes {
             fill_in_runs(state);
             remove_unfinished(state);
+            state.identify_inherited_volumes();
         }
         Ok(())
     }

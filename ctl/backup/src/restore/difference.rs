@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, VolumeId};
 use cluster_proto::service::jobs::{ExportMode, NewSnapshot};
 use cluster_proto::service::volume_stream::content_id;
 use hearth_client::toolkit::snapshots::GuestVolumes;
@@ -200,11 +200,12 @@ impl Difference {
         &self,
         client: &mut Client,
         board: BoardId,
-        name: &VolumeName,
+        (name, volume_id): (&VolumeName, VolumeId),
         snapshot: Option<NewSnapshot>,
     ) -> Result<()> {
         let patch = Patch {
             name,
+            volume_id,
             mib: mib(self.bytes)?,
             volume: &self.source.volume.label(),
             base: self.snapshot,

@@ -1,6 +1,6 @@
 //! Creates a guest from a backup. Its volumes are complete before it exists, and no volume is overwritten.
 
-use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::service::jobs::Origin;
 use cluster_proto::state::types::{Backends, Manager, Operation, Phase, Wanted};
@@ -10,7 +10,9 @@ use hearth_client::toolkit::creation::{
     Recipient, check_addresses, check_new_name, create_guest, upload_images,
 };
 use hearth_client::toolkit::guests::record_timeouts;
-use hearth_client::toolkit::volumes::{disk_of, is_to_run, name_list, users, wire_name};
+use hearth_client::toolkit::volumes::{
+    adopt, adopt_as_new, disk_of, is_to_run, name_list, users, wire_name,
+};
 use hearth_client::words::listed;
 use hearth_client::{Client, ClusterView, Code, Loss, LossKind, Result, lock};
 use hearth_pack::AddressMap;
@@ -29,6 +31,8 @@ pub struct NewGuest {
     view: ClusterView,
     /// The guest of its name, which is deleted.
     replaces: Option<GuestId>,
+    /// The boards of its volumes.
+    boards: BoardSet,
     transfers: Vec<Transfer>,
 }
 
@@ -108,6 +112,7 @@ impl NewGuest {
             blueprint,
             view,
             replaces,
+            boards: boards.into_iter().collect(),
             transfers,
         })
     }
@@ -223,7 +228,21 @@ impl NewGuest {
                 for board in &transfer.boards {
                     displaced.exchange(client, &self.view, &transfer.volume.name, *board)?;
                 }
+                adopt_as_new(
+                    client,
+                    &displaced.kept_as,
+                    transfer.boards.iter().copied().collect(),
+                )?;
                 kept.push(format!("volume {}", displaced.kept_as));
+            }
+        }
+        for PlannedVolume { name, .. } in self.volumes() {
+            let transfers = self.transfers.iter().filter(|it| it.volume.name == *name);
+            let restored: BoardSet = transfers.flat_map(|it| it.boards.iter().copied()).collect();
+            // A board that has got nothing has a volume that the guest shares.
+            match restored == self.boards {
+                true => adopt_as_new(client, name, self.boards)?,
+                false => adopt(client, name, self.boards)?,
             }
         }
         let guest = self.create(client)?;
@@ -319,7 +338,7 @@ fn transfers(
                 );
                 return Err(refusal(Code::Conflict, why));
             }
-            let is_taken = disk.volume(&volume.name).is_some();
+            let is_taken = disk.any_volume(&volume.name).is_some();
             let cost = capacity.bases.cost(volume, board)?;
             let is_alike =
                 |it: &&mut Transfer| (it.displaces.is_some(), &it.base) == (is_taken, &cost.base);

@@ -3,7 +3,7 @@
 //! While the guest runs, each volume's contents in the backup become a snapshot of that volume, patched from one that
 //! the board has. One rollback then takes all volumes there, so the guest never has some of each.
 
-use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::ids::{BoardId, BoardSet, VolumeId};
 use hearth_client::boards::damage;
 use hearth_client::toolkit::snapshots::{
     BACKUP_PREFIX, GuestVolumes, RESTORE_PREFIX, discard, new_snapshot, roll_back_stopped,
@@ -105,7 +105,12 @@ impl Patching {
             .filter(|it| !self.has_arrived(&guest, &it.source, snapshot.id))
         {
             let staged_as = first_staging_name(&difference.source.volume.label());
-            let sent = difference.send(client, self.board, &staged_as, Some(snapshot.clone()));
+            let sent = difference.send(
+                client,
+                self.board,
+                (&staged_as, VolumeId::NONE),
+                Some(snapshot.clone()),
+            );
             let number = difference.source.backup.number;
             sent.map_err(|error| {
                 let error = if error.code == Code::Cancelled { Code::Cancelled.error("cancelled") } else { error };

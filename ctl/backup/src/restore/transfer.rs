@@ -3,7 +3,9 @@
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{ImportTarget, Origin};
 use hearth_client::toolkit::transfers::{Import, ImportMode};
-use hearth_client::toolkit::volumes::{clean_up, disks, exchange, mib, run_when_released};
+use hearth_client::toolkit::volumes::{
+    NewCopies, clean_up, disks, exchange, mib, run_when_released,
+};
 use hearth_client::volumes::Disk;
 use hearth_client::{Client, ClusterView, Code, Result};
 use storage::VolumeName;
@@ -84,16 +86,18 @@ impl Imported {
         for (_, disk) in disks(client, &view, boards)? {
             disk.check_creatable(name, 0)?;
         }
+        let board_set = boards.iter().copied().collect();
+        let volume_id = NewCopies::prepare(client, &view, (name, None), board_set)?.id;
         let image = || stored.disk_image(&volume.stored);
         let (mib, is_thin) = (mib(volume.stored.bytes)?, volume.is_thin);
         let result = match (&volume.difference, &transfer.base) {
             (Some(difference), _) => boards
                 .iter()
-                .try_for_each(|it| difference.send(client, *it, name, None)),
+                .try_for_each(|it| difference.send(client, *it, (name, volume_id), None)),
             (None, base) => Import {
                 name,
                 mib,
-                target: ImportTarget::Volume { is_thin },
+                target: ImportTarget::Volume { volume_id, is_thin },
                 image: &mut image()?,
                 mode: base.clone().map_or(ImportMode::Whole, ImportMode::Over),
             }

@@ -260,3 +260,19 @@ pub(crate) mod hex {
         u64::from_str_radix(&String::deserialize(from)?, 16).map_err(D::Error::custom)
     }
 }
+
+/// The same for the ID of a volume.
+pub(crate) mod hex_volume_id {
+    use cluster_proto::ids::VolumeId;
+    use serde::{Deserializer, Serializer};
+
+    use super::hex;
+
+    pub fn serialize<S: Serializer>(id: &VolumeId, to: S) -> Result<S::Ok, S::Error> {
+        hex::serialize(&id.0, to)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<VolumeId, D::Error> {
+        hex::deserialize(from).map(VolumeId)
+    }
+}

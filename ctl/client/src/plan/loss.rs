@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -87,10 +87,12 @@ pub struct VolumeSize {
     pub bytes: Option<u64>,
 }
 
-/// What a board reports about a volume beside its name. Volumes have no unique identifier, so two of the same size
-/// that were never replicated have the same fingerprint.
+/// What tells an unused volume from a later one of its name, and from itself after a guest has used it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeFingerprint {
+    #[serde(with = "crate::base::ids::hex_volume_id")]
+    #[schemars(with = "String")]
+    pub(crate) id: VolumeId,
     pub(crate) bytes: u64,
     pub(crate) read_only: bool,
     pub(crate) replica: u32,

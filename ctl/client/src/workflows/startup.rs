@@ -12,9 +12,7 @@ use crate::operations::guests::lost_images::is_held;
 use crate::operations::guests::stopping;
 use crate::operations::load::{load_configuration, record_pins};
 use crate::operations::protection::obstacles;
-use crate::operations::volumes::provision::{
-    Configured, Growth, Scope, create_missing, place_replicas, survey,
-};
+use crate::operations::volumes::provision::{Configured, Growth, Scope, create_missing, survey};
 use crate::operations::{containers, lock, templates};
 use crate::queries::status::{ClusterStatus, GuestStatus};
 use crate::workflows::apply::{ApplyPlan, ApplyRequest, plan_sparing, upload_lost};
@@ -101,10 +99,11 @@ fn create_initial(client: &mut Client) -> Result<bool> {
         volumes.templates = templates::lacking_for_groups(client, &view.state)?;
         containers::templates::provide(client, &path, &containers, &volumes)?;
     }
-    client.notes(volumes.notes);
+    client.notes(&volumes.notes);
+    client.notes(volumes.effects.iter().map(|it| &it.text));
     client.notes(volumes.small.iter().map(Growth::advice));
     client.notes(volumes.founding.iter().map(|it| it.describe(&view)));
-    place_replicas(client, &volumes.founding)?;
+    volumes.use_existing(client)?;
     create_missing(client, volumes.new).map(|()| volumes.awaits_template)
 }
 

@@ -11,8 +11,8 @@ use std::path::PathBuf;
 
 use cluster_proto::limits::REPLICAS;
 use hearth_client::volumes::{
-    CheckRequest, CreateVolumeRequest, GrowRequest, RemoveRequest, SnapshotRequest, plan_check,
-    plan_remove, volume_name,
+    AdoptRequest, CheckRequest, CreateVolumeRequest, GrowRequest, RemoveRequest, SnapshotRequest,
+    plan_adopt, plan_check, plan_remove, volume_name,
 };
 use hearth_client::{Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
@@ -66,6 +66,7 @@ enum Command {
     },
     #[command(visible_alias = "delete")]
     Remove(Remove),
+    Adopt(Adopt),
     Import(transfer::Import),
     Export(transfer::Export),
     Snapshot(Snapshot),
@@ -106,6 +107,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Command::Convert(it) => it.run(),
         Command::Create(it) => it.run(),
         Command::Remove(it) => it.run(),
+        Command::Adopt(it) => it.run(),
         Command::Import(it) => it.run(),
         Command::Export(it) => it.run(),
         Command::Snapshot(it) => it.run(),
@@ -262,6 +264,32 @@ impl Remove {
         self.on.target.change(|client| {
             let plan = plan_remove(client, &request)?;
             confirm_and_run(client, plan, "Remove it?", self.yes, Output::of)
+        })
+    }
+}
+
+/// Enter a foreign volume into the cluster: one that is on a board's disk, and that the cluster does not know.
+///
+/// It goes to the guest that lacks a volume of that name on that board. Otherwise it is kept, like a volume that you
+/// have created.
+#[derive(clap::Args)]
+struct Adopt {
+    /// The volume.
+    #[arg(value_parser = volume_name)]
+    name: VolumeName,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Adopt {
+    fn run(&self) -> Result<Output> {
+        let request = AdoptRequest {
+            name: self.name.to_string(),
+            boards: self.on.boards.clone(),
+        };
+        self.on.target.change(|client| {
+            let plan = plan_adopt(client, &request)?;
+            confirm_and_run(client, plan, "Adopt it?", false, Output::of)
         })
     }
 }

@@ -157,6 +157,29 @@ impl Cluster {
             .inspect(|agent| read(agent.node().cluster_state()))
     }
 
+    /// Marks a board's dataset as a copy of the guest's volume of that name, as `hearth volume adopt` does.
+    pub fn adopt(&mut self, board: usize, name: &str) {
+        let find =
+            |state: &BoardClusterState| state.volumes().find(|it| it.name == name).map(|it| it.id);
+        self.run_until("the board knows the volume", |it| {
+            it.state(board, find).is_some()
+        });
+        let (id, pool) = (
+            self.state(board, find).unwrap(),
+            self.boards[board].parts.pool,
+        );
+        loop {
+            let marked = pool.lock().unwrap().with_pool(|pool, _| {
+                let dataset = pool.find(name).unwrap();
+                pool.set_metadata(dataset.id, &dataset.metadata().of_volume(id.0).encode())
+            });
+            match marked {
+                Err(storage::Error::Busy) => self.step(),
+                result => return result.unwrap(),
+            }
+        }
+    }
+
     /// The boards that the client has heard from, in order, without repetitions.
     pub fn senders(&self) -> Vec<usize> {
         self.received

@@ -150,6 +150,9 @@ fn start(lab: &mut Cluster) {
 fn stored() -> Cluster {
     let mut lab = boards();
     create(&mut lab, &firmware_guest("web", Some(replicated("data"))));
+    for board in [0, 2] {
+        lab.adopt(board, "data");
+    }
     wait_until_stored(&mut lab, &[0, 2]);
     lab
 }

@@ -7,9 +7,9 @@ use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use cluster_proto::agent::KeeperStatus;
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use cluster_proto::replication::fault::Fault;
-use cluster_proto::state::types::VolumeKind;
+use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::lock::Mutex;
 use storage::VolumeName;
 
@@ -66,8 +66,8 @@ impl<D: DiskDriver> Replica<D> {
     }
 
     /// Returns true if the group consists of exactly these volumes, in this order.
-    fn has_names<'a>(&self, names: impl Iterator<Item = &'a str>) -> bool {
-        names.eq(self.volumes.iter().map(VolumeName::as_str))
+    fn has_volumes<'a>(&self, volumes: impl Iterator<Item = &'a Volume>) -> bool {
+        volumes.map(|it| &it.id).eq(&self.ids)
     }
 }
 
@@ -210,9 +210,8 @@ impl<D: DiskDriver> Replicator<D> {
         id: GuestId,
         guest_slot: Option<usize>,
     ) -> Result<(), VolumeError> {
-        let is_usable = |it: &mut Replica<D>| {
-            it.has_names(replicated_volumes(state, id)) && !it.group.is_retired()
-        };
+        let is_usable =
+            |it: &mut Replica<D>| it.has_volumes(state.replicated(id)) && !it.group.is_retired();
         if let Some(is_usable) = self
             .index_of(id)
             .and_then(|index| self.with(index, is_usable))
@@ -233,9 +232,9 @@ impl<D: DiskDriver> Replicator<D> {
             .map(|it| &it.guest);
         let holder = guest.map(|it| Holder::Guest(it.id));
         let mut volumes = Vec::new();
-        for name in replicated_volumes(state, id) {
-            let name = VolumeName::new(name).ok_or(VolumeError::Unknown)?;
-            let is_read_only = is_read_only(parts, &name)?;
+        for volume in state.replicated(id) {
+            let name = VolumeName::new(&volume.name).ok_or(VolumeError::Unknown)?;
+            let is_read_only = is_read_only(parts, volume)?;
             if parts.disk.holders().of(&name) != holder {
                 return Err(VolumeError::Taken);
             }
@@ -247,11 +246,12 @@ impl<D: DiskDriver> Replicator<D> {
 
         self.reserve_memory(1 << index, u64::from(guest.is_some()) << index)?;
         let disk = GroupDisk::new(parts, &self.rings, volumes.clone());
-        let names: Vec<_> = replicated_volumes(state, id).collect();
+        let names: Vec<_> = volumes.iter().map(VolumeName::as_str).collect();
         let store = PoolStore::open(disk, &names).ok_or(VolumeError::TooManyReplicas)?;
         let mut replica = Box::new(Replica {
             group: ReplicaGroup::new(id, store, Fault::NONE),
             volumes: volumes.clone(),
+            ids: state.replicated(id).map(|it| it.id).collect(),
             guest_slot: None,
             endpoints: Endpoints::new(),
             conversion: guest.map(|_| Conversion::ToReplicated),
@@ -375,16 +375,19 @@ impl<D: DiskDriver> Replicator<D> {
     }
 }
 
-/// Whether a volume of the pool cannot be written.
+/// Whether the pool's copy of a volume cannot be written.
 fn is_read_only(
     parts: &ReplicaParts<impl DiskDriver>,
-    name: &VolumeName,
+    volume: &Volume,
 ) -> Result<bool, VolumeError> {
     let queue = parts.pool.lock().ok_or(VolumeError::NoPool)?;
     let dataset = queue
         .pool()
-        .find(name.as_str())
+        .find(&volume.name)
         .ok_or(VolumeError::Unknown)?;
+    if !volume.owns_dataset(VolumeId(dataset.volume_id())) {
+        return Err(VolumeError::Foreign);
+    }
     Ok(dataset.metadata().is_read_only || parts.disk.is_read_only())
 }
 
@@ -397,8 +400,8 @@ fn update_group<D: DiskDriver>(
     may_repair: &mut bool,
 ) -> bool {
     let (state, id) = (agent.node().cluster_state(), replica.group.guest());
-    let is_same = replica.has_names(replicated_volumes(state, id));
-    let is_local = !is_same && replica.has_names(local_volumes(state, id, local.board));
+    let is_same = replica.has_volumes(state.replicated(id));
+    let is_local = !is_same && replica.has_volumes(local_volumes(state, id, local.board));
     let mut has_all_endpoints = true;
     match (
         ClusterView::new(state, local, id).filter(|_| is_same),
@@ -437,18 +440,12 @@ fn update_group<D: DiskDriver>(
     has_all_endpoints && !replica.group.is_retired() && !replica.group.is_dismissed()
 }
 
-/// The names of a guest's replicated volumes.
-fn replicated_volumes(state: &BoardClusterState, id: GuestId) -> impl Iterator<Item = &str> {
-    state.replicated(id).map(|volume| volume.name.as_str())
-}
-
-/// The names of a guest's local volumes on a board.
+/// A guest's local volumes on a board.
 fn local_volumes(
     state: &BoardClusterState,
     id: GuestId,
     board: BoardId,
-) -> impl Iterator<Item = &str> {
+) -> impl Iterator<Item = &Volume> {
     let local = state.definition(id).volumes_of_kind(VolumeKind::Local);
-    let local = local.filter(move |it| it.board == board);
-    local.map(|volume| volume.name.as_str())
+    local.filter(move |it| it.board == board)
 }

@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use cluster_proto::ids::VolumeId;
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::service::jobs::{NewSnapshot, Origin, ReplicaRank};
 use cluster_proto::state::types::Name;
@@ -50,6 +51,7 @@ pub fn delete(pool: &mut Pool, role: Role<'_>) -> Result<()> {
 pub struct NewVolume {
     pub job: u64,
     pub name: Name,
+    pub id: VolumeId,
     pub kind: Kind,
     pub blocks: u32,
     pub origin: Option<Origin>,
@@ -79,6 +81,7 @@ impl NewVolume {
             true => replica_state::incomplete(metadata),
             false => metadata,
         };
+        let metadata = metadata.of_volume(self.id.0);
         let properties = Role::Volume(&self.name).properties(self.kind, self.blocks, &metadata);
         create_clone(pool, self.job, properties, self.origin.as_ref())
     }
@@ -174,18 +177,30 @@ pub fn grow(pool: &mut Pool, name: &str, blocks: u32) -> Result<()> {
     )
 }
 
-/// Renames `name` to `kept`, and `other` to `name`, in one step.
+/// Gives a volume's dataset this ID. Unless it `replaces` another, one that has an ID keeps it.
+pub fn mark(pool: &mut Pool, name: &str, id: VolumeId, replaces: bool) -> Result<()> {
+    let dataset = volume(pool, name)?;
+    if dataset.volume_id() != 0 && !replaces {
+        return Ok(());
+    }
+    pool.set_metadata(dataset.id, &dataset.metadata().of_volume(id.0).encode())
+}
+
+/// Renames `name` to `kept`, and `other` to `name`, in one step. The two exchange their IDs.
 pub fn exchange(pool: &mut Pool, name: &str, other: &str, kept: &str) -> Result<()> {
     let (old, new) = (volume(pool, name)?, volume(pool, other)?);
-    let rename = |it: DatasetInfo<'_>, to, predecessor| Update {
+    let rename = |it: DatasetInfo<'_>, to, predecessor, id| Update {
         id: it.id,
         properties: Role::Volume(to).properties(
             it.properties.kind,
             it.properties.blocks,
-            &replica_state::replaced(predecessor, &it.metadata()),
+            &replica_state::replaced(predecessor, &it.metadata()).of_volume(id),
         ),
     };
-    pool.update_all(&[rename(old, kept, None), rename(new, name, Some(&old))])
+    pool.update_all(&[
+        rename(old, kept, None, new.volume_id()),
+        rename(new, name, Some(&old), old.volume_id()),
+    ])
 }
 
 /// The snapshot to take of a volume, or `None` if it has it already.

@@ -50,7 +50,7 @@ impl Destination {
 
     fn kind(&self) -> Kind {
         match self.target {
-            ImportTarget::Volume { is_thin: false } => Kind::Reserved,
+            ImportTarget::Volume { is_thin: false, .. } => Kind::Reserved,
             _ => Kind::Thin,
         }
     }
@@ -106,12 +106,16 @@ impl Destination {
         {
             return patch.publish_snapshot(pool, dataset, snapshot);
         }
-        let ImportTarget::Template { time } = self.target else {
-            let metadata = replica_state::seeded(id, pool.get(dataset)?.position);
-            return pool.update(
-                dataset,
-                Role::Volume(&self.name).properties(self.kind(), self.blocks, &metadata),
-            );
+        let time = match self.target {
+            ImportTarget::Template { time } => time,
+            ImportTarget::Volume { volume_id, .. } => {
+                let metadata = replica_state::seeded(id, pool.get(dataset)?.position);
+                let metadata = metadata.of_volume(volume_id.0);
+                return pool.update(
+                    dataset,
+                    Role::Volume(&self.name).properties(self.kind(), self.blocks, &metadata),
+                );
+            }
         };
         let (name, metadata) = (
             Role::Template(&self.name).name(),

@@ -1,6 +1,7 @@
 //! Describes a pool's datasets to tools.
 
 use cluster_proto::ids::Micros;
+use cluster_proto::ids::VolumeId;
 use cluster_proto::service::datasets::{DatasetEntry, DatasetKind, DatasetPage, PAGE_ENTRIES};
 use storage::dataset_info::Role;
 use storage::{BLOCK_BYTES, DatasetInfo, Kind, Pool};
@@ -26,6 +27,13 @@ impl PoolJobs {
         self.running
             .iter()
             .any(|it| matches!(it.effect, Some(Effect::Created)) && it.volumes[0] == volume)
+    }
+
+    /// True while a job removes this volume. It may have left the catalog already, but its space is not free.
+    pub fn is_removing(&self, volume: &str) -> bool {
+        self.running
+            .iter()
+            .any(|it| matches!(it.effect, Some(Effect::Removed)) && it.volumes[0] == volume)
     }
 
     /// True while a tool is importing this incomplete dataset.
@@ -62,6 +70,7 @@ impl PoolJobs {
             name: name.try_into().ok()?,
             snapshot: snapshot.try_into().ok()?,
             id: metadata.id,
+            volume_id: VolumeId::NONE,
             time: metadata.time,
             bytes: size(dataset),
             used_bytes: self.figures.used_bytes(pool, dataset.id),
@@ -74,6 +83,7 @@ impl PoolJobs {
             version: 0,
         };
         if let Role::Volume(_) = role {
+            (entry.volume_id, entry.time) = (VolumeId(dataset.volume_id()), 0);
             entry.replica = pool_metadata(&metadata.replication).map_or(0, |it| it.name);
             entry.snapshot_bytes = self.figures.snapshot_bytes(pool, dataset);
             entry.version = pool_version(&dataset);

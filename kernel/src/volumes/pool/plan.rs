@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 
+use cluster_proto::ids::VolumeId;
 use cluster_proto::service::jobs::{
     ExportMode, ImportTarget, JobError, JobTask, NewSnapshot, Origin, VolumeNames,
 };
@@ -50,12 +51,14 @@ impl Planner<'_> {
         match task.clone() {
             JobTask::Create {
                 name,
+                volume_id,
                 mib,
                 is_thin,
                 origin,
             }
             | JobTask::CreateReplica {
                 name,
+                volume_id,
                 mib,
                 is_thin,
                 origin,
@@ -64,11 +67,13 @@ impl Planner<'_> {
                     self.check_complete(origin)?;
                     edits::resolve(self.pool(), origin).map_err(job_error)?;
                 }
+                ensure(volume_id.is_valid(), JobError::Invalid)?;
                 self.claim_new(&name)?;
                 let kind = if is_thin { Kind::Thin } else { Kind::Reserved };
                 let volume = NewVolume {
                     job: self.job.id,
                     name,
+                    id: volume_id,
                     kind,
                     blocks: blocks(mib)?,
                     origin,
@@ -112,6 +117,18 @@ impl Planner<'_> {
                 keep_as,
             } => self.exchange(name, replacement, keep_as),
             JobTask::SnapshotOnSave { name, volumes } => self.snapshot_on_save(name, volumes),
+            JobTask::Mark {
+                name,
+                volume_id,
+                replaces,
+            } => {
+                ensure(volume_id.is_valid(), JobError::Invalid)?;
+                self.require(&name)?;
+                if replaces {
+                    self.claim(&name)?;
+                }
+                edit(move |pool| edits::mark(pool, &name, volume_id, replaces))
+            }
             JobTask::DeleteTemplate { name } => {
                 self.check_unfilled(Role::IncompleteTemplate(&name))?;
                 self.job.frees_space = true;
@@ -142,6 +159,7 @@ impl Planner<'_> {
             }),
             JobTask::ImportOver {
                 name,
+                volume_id,
                 mib,
                 is_thin,
                 base,
@@ -154,13 +172,14 @@ impl Planner<'_> {
                 self.import(Destination {
                     name,
                     blocks,
-                    target: ImportTarget::Volume { is_thin },
+                    target: ImportTarget::Volume { volume_id, is_thin },
                     base: Some(base),
                     patch: None,
                 })
             }
             JobTask::Patch {
                 name,
+                volume_id,
                 mib,
                 volume,
                 base,
@@ -182,7 +201,10 @@ impl Planner<'_> {
                 self.import(Destination {
                     name,
                     blocks,
-                    target: ImportTarget::Volume { is_thin: true },
+                    target: ImportTarget::Volume {
+                        volume_id,
+                        is_thin: true,
+                    },
                     base: Some(Origin::Snapshot { volume, id: base }),
                     patch: Some(patch),
                 })
@@ -215,7 +237,10 @@ impl Planner<'_> {
         self.check_unfilled(to.role())?;
         match to.target {
             _ if to.patch.as_ref().is_some_and(|it| it.snapshot.is_some()) => {}
-            ImportTarget::Volume { .. } => self.claim_new(&to.name)?,
+            ImportTarget::Volume { volume_id, .. } => {
+                ensure(volume_id.is_valid(), JobError::Invalid)?;
+                self.claim_new(&to.name)?;
+            }
             ImportTarget::Template { .. } => ensure(
                 find(self.pool(), Role::Template(&to.name)).is_none(),
                 JobError::Exists,
@@ -244,6 +269,7 @@ impl Planner<'_> {
             let origin = Some(Origin::Volume { name: only.clone() });
             return self.task(&JobTask::Create {
                 name,
+                volume_id: VolumeId::from_random(self.job.id),
                 mib: 0,
                 is_thin: true,
                 origin,

@@ -2,10 +2,10 @@
 
 use toml_edit::{Table, value};
 
-use super::guests::{MAX_GUESTS, change_by_file, expect_progress, expect_shutdown};
+use super::guests::{MAX_GUESTS, change_by_file, delete_with, expect_progress, expect_shutdown};
 use crate::facts::{Facts, Guest};
 use crate::folder;
-use crate::oracle::{Contents, Rule};
+use crate::oracle::{Contents, IMAGE_STAMP, Rule, sector_with, stamp_on};
 use crate::owner::{Fault, Outcome, Owner, require};
 use crate::rack::{self, BOARD_NAMES};
 
@@ -154,14 +154,22 @@ pub fn export(owner: &mut Owner) -> Outcome {
     let volume = guest.first_volume();
     let line = format!("volume export {volume} out.img --force");
     if owner.request(&line, !guest.is_wanted && owner.can_carry(&guest))? {
-        let image = std::fs::read("out.img").expect("the file was written");
-        let stamp = u64::from_le_bytes(*image.first_chunk().expect("a whole volume"));
-        let accepted = &owner.oracle.contents_of(&guest)[volume];
-        Rule::FlushedWritesAreKept.ensure(accepted.contains(&stamp), || {
-            format!("the export of {volume} has {stamp} instead of {accepted:?}")
-        })?;
+        expect_export(owner, &guest)?;
     }
     Ok(())
+}
+
+/// Checks that `out.img` has the present contents of a guest's first volume.
+fn expect_export(owner: &Owner, guest: &Guest) -> Outcome {
+    let image = std::fs::read("out.img").expect("the file was written");
+    let stamp = u64::from_le_bytes(*image.first_chunk().expect("a whole volume"));
+    let volume = guest.first_volume();
+    let accepted = &owner.oracle.contents_of(guest)[volume];
+    Ok(
+        Rule::FlushedWritesAreKept.ensure(accepted.contains(&stamp), || {
+            format!("the export of {volume} has {stamp} instead of {accepted:?}")
+        })?,
+    )
 }
 
 /// Takes a volume that no guest has through its life.
@@ -177,6 +185,39 @@ pub fn use_spare_volume(owner: &mut Owner) -> Outcome {
         format!("volume remove {name}-copy --board {board}"),
     ] {
         owner.request(&line, true)?;
+    }
+    Ok(())
+}
+
+/// Adopts a volume that has come from elsewhere, and removes it.
+pub fn adopt_foreign_volume(owner: &mut Owner) -> Outcome {
+    let name = owner.new_name("stray");
+    let board = owner.usable_boards();
+    let board = owner.pick(board)?;
+    let holder = BOARD_NAMES[board];
+    owner
+        .terminal
+        .record(format!("{holder} gets {name} from elsewhere"));
+    rack::with(|it| it.boards.put(board, &name, &sector_with(IMAGE_STAMP), 1));
+    owner.request(&format!("volume adopt {name}"), true)?;
+    Rule::FlushedWritesAreKept.ensure(stamp_on(board, &name) == Some(IMAGE_STAMP), || {
+        format!("{name} has changed on {holder}")
+    })?;
+    owner
+        .request(&format!("volume remove {name}"), true)
+        .map(drop)
+}
+
+/// Deletes a guest without its volumes, and exports the first one.
+pub fn use_kept_volume(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| !it.is_container)?;
+    let (volume, is_possible) = (guest.first_volume(), owner.fault.is_none());
+    if !delete_with(owner, &guest, "")? {
+        return Ok(());
+    }
+    let line = format!("volume export {volume} out.img --force");
+    if owner.request(&line, is_possible)? {
+        expect_export(owner, &guest)?;
     }
     Ok(())
 }

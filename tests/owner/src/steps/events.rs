@@ -8,7 +8,7 @@ use super::guests::delete_with_volumes;
 use crate::coverage::State;
 use crate::facts::Facts;
 use crate::folder::{self, REPLACE_AFTER_S};
-use crate::oracle::{NO_STAMP, Rule, stamp_on};
+use crate::oracle::Rule;
 use crate::owner::{Fault, Outcome, Owner, require};
 use crate::rack::{self, BOARD_NAMES, OUTAGE};
 
@@ -72,19 +72,6 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
         let is_due = guest.replace_after_s == Some(REPLACE_AFTER_S)
             && had_copies
             && guest.copies() < before.boards.len();
-        let has_namesake = |board: &usize| {
-            let mut stamps = guest
-                .volumes
-                .iter()
-                .filter_map(|it| stamp_on(*board, &it.name));
-            !guest.boards.contains(board) && stamps.any(|it| it != NO_STAMP)
-        };
-        // Unless a board knows where such data is from, only the owner may decide to overwrite it.
-        if is_due && before.boards.iter().any(has_namesake) {
-            owner.follow_status();
-            rack::sleep(REBUILD);
-        }
-        let guest = Facts::read().guest(&guest.name).cloned().unwrap_or(guest);
         let holders = owner.oracle.holders(&guest).len();
         Rule::LostCopiesAreRebuilt.ensure(!is_due || holders == guest.copies(), || {
             format!("{} has {holders} of {} copies", guest.name, guest.copies())

@@ -4,7 +4,7 @@ use toml_edit::{Table, value};
 
 use crate::facts::{Facts, Guest};
 use crate::folder::{self, Source};
-use crate::oracle::{IMAGE_STAMP, Rule};
+use crate::oracle::{IMAGE_STAMP, NO_STAMP, Rule};
 use crate::owner::{IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
 
 pub const MAX_GUESTS: usize = 4;
@@ -27,13 +27,16 @@ impl NewGuest {
     fn draw(owner: &mut Owner, source: Source) -> Outcome<Self> {
         let facts = Facts::read();
         require(facts.guests.len() < MAX_GUESTS)?;
-        let name = owner.new_name("guest");
+        let freed = owner.freed_name.take();
+        let name = freed.unwrap_or_else(|| owner.new_name("guest"));
         let copies = owner.pick([1, 2, 2, 2, 3])?.min(facts.boards.len());
         let is_stopped = owner.dice.u8(..3) == 0;
-        if matches!(source, Source::Image | Source::Template) {
-            let contents = [(format!("{name}-data"), [IMAGE_STAMP].into())];
-            owner.oracle.expect(&contents.into());
-        }
+        let stamp = match source {
+            Source::Image | Source::Template => IMAGE_STAMP,
+            _ => NO_STAMP,
+        };
+        let contents = [(format!("{name}-data"), [stamp].into())];
+        owner.oracle.expect(&contents.into());
         Ok(Self {
             table: folder::guest_table(&name, source, copies, is_stopped),
             is_possible: copies <= owner.usable_boards().len(),
@@ -187,12 +190,24 @@ pub fn delete(owner: &mut Owner) -> Outcome {
     delete_with_volumes(owner, &guest)
 }
 
+/// Deletes a guest with its volumes. The next new guest may then take its name.
 pub fn delete_with_volumes(owner: &mut Owner, guest: &Guest) -> Outcome {
+    let is_deleted = delete_with(owner, guest, " --volumes")?;
+    let has_own_name = guest.first_volume() == format!("{}-data", guest.name);
+    if is_deleted && has_own_name && !owner.step.is_disturbed {
+        owner.kept.retain(|(mac, _), _| *mac != guest.mac);
+        owner.freed_name = Some(guest.name.clone());
+    }
+    Ok(())
+}
+
+/// Stops and deletes a guest, and returns whether that has succeeded.
+pub fn delete_with(owner: &mut Owner, guest: &Guest, options: &str) -> Outcome<bool> {
     let (name, is_possible) = (&guest.name, owner.fault.is_none());
     owner.allow_reboot(guest);
     owner.step.may_delete.push(guest.mac);
     let is_deleted = owner.request(&format!("guest stop {name} {START_TIMEOUT}"), is_possible)?
-        && owner.request(&format!("guest delete {name} --volumes"), is_possible)?;
+        && owner.request(&format!("guest delete {name}{options}"), is_possible)?;
     let exists = Facts::read().guest(name).is_some();
     Rule::RequestsKeepTheirWord
         .ensure(!(is_deleted && exists), || format!("{name} is not deleted"))?;
@@ -200,7 +215,7 @@ pub fn delete_with_volumes(owner: &mut Owner, guest: &Guest) -> Outcome {
         folder::remove("guest", name);
         owner.apply(false, false)?;
     }
-    Ok(())
+    Ok(is_deleted)
 }
 
 pub fn delete_by_file(owner: &mut Owner) -> Outcome {

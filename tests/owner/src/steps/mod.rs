@@ -83,6 +83,8 @@ pub const REQUESTS: &[Kind] = &[
         2,
         data::use_spare_volume,
     ),
+    kind("volume adopt", 2, data::adopt_foreign_volume),
+    on_guest("guest delete+volume export+kept", 3, data::use_kept_volume),
     kind("image add", 2, data::add_template),
     kind("image delete", 2, data::delete_template),
     on_guest("guest snapshot", 6, data::snapshot),

@@ -112,6 +112,8 @@ impl Policy<'_> {
             | StartAfter { guest, .. }
             | SetPolicy { guest, .. }
             | DescribeHome { guest, .. } => self.guest(guest, Use::Reach),
+            RecordVolume { ref volume } => self.volume(&volume.name, Use::Reach),
+            DeleteVolume { ref name, .. } => self.volume(name, Use::Reach),
             CreateService { ref spec } | UpdateService { ref spec, .. } => match spec.backends {
                 Backends::Guests { guests } => self.reach(guests.iter()),
                 Backends::Group { .. } => Ok(()),
@@ -215,7 +217,9 @@ impl Policy<'_> {
                 self.volumes(volumes, Use::Reach)
             }
             Rollback { volumes, .. } => self.volumes(volumes, Use::Stop),
-            Grow { name, .. } | Remove { name, .. } => self.volume(name, Use::Reach),
+            Grow { name, .. } | Remove { name, .. } | Mark { name, .. } => {
+                self.volume(name, Use::Reach)
+            }
             Exchange {
                 name,
                 replacement,

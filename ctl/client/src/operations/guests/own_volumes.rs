@@ -1,21 +1,23 @@
 //! The volumes that go with a guest when it is deleted.
 
-use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{Manager, VolumeKind};
-use storage::VolumeName;
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
+use cluster_proto::state::types::Manager;
 
 use crate::cluster::words::listed;
-use crate::operations::volumes::disks::{claims, disk_of, disks, expected_boards};
-use crate::operations::volumes::task::{removal, run_when_released};
+use crate::operations::replicas::board_names;
+use crate::operations::volumes::disks::volume_name;
+use crate::operations::volumes::disks::{disk_of, disks};
+use crate::operations::volumes::identity::delete_kept;
+use crate::operations::volumes::remove::away_loss;
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Loss, Result};
 
-/// The copies of a stopped guest's volumes that no other guest has.
+/// A stopped guest's volumes that no other guest has, with their former copies.
 #[derive(Default)]
 pub struct OwnVolumes {
-    copies: Vec<(VolumeName, BoardId)>,
+    volumes: Vec<VolumeId>,
     pub losses: Vec<Loss>,
-    /// Says which copies stay, and why.
+    /// Says which volumes stay, and why.
     pub remarks: Vec<String>,
 }
 
@@ -36,50 +38,54 @@ impl OwnVolumes {
             return Err(refusal(Code::Conflict, why));
         }
         let (disks, mut found) = (disks(client, view, &[])?, Self::default());
-        for volume in state
-            .volumes_of(guest)
-            .filter(|it| it.kind != VolumeKind::Ephemeral)
-        {
-            let Some(label) = VolumeName::new(&volume.name) else {
+        for volume in state.definition(guest).stored() {
+            let label = volume_name(&volume.name)?;
+            let mut users = state.all_volumes().filter(|it| it.id == volume.id);
+            if let Some(other) = users.find(|it| it.guest != guest) {
+                found.remarks.push(format!(
+                    "volume {label} stays on {}, since guest {} has it too",
+                    board_names(view, state.boards_of(other)),
+                    view.guest_name(other.guest)
+                ));
                 continue;
-            };
-            for board in state.boards_of(volume).iter() {
-                let mut users = claims(view, &label).filter(|it| state.boards_of(it).has(board));
-                let holder = view.board_name(board);
-                if let Some(other) = users.find(|it| it.guest != guest) {
-                    let other = view.guest_name(other.guest);
-                    found.remarks.push(format!(
-                        "volume {label} stays on {holder}, since guest {other} has it too"
-                    ));
-                } else if let Some(disk) = disk_of(&disks, board) {
-                    if let Some(copy) = disk.volume(&label) {
-                        found.losses.push(copy.loss(&label, &holder));
-                        found.copies.push((label.clone(), board));
-                    }
-                } else {
-                    found.remarks.push(format!(
-                        "{holder} does not answer, and keeps its copy of {label}: `hearth volume remove {label}` \
-                         removes that later"
-                    ));
-                }
             }
+            if found.volumes.contains(&volume.id) {
+                continue;
+            }
+            found.volumes.push(volume.id);
+            for (_, disk) in &disks {
+                let copy = disk.volume(&label).filter(|it| it.id == volume.id);
+                found
+                    .losses
+                    .extend(copy.map(|it| it.loss(&label, &disk.board)));
+            }
+            let may_have_copy =
+                |it: &BoardId| state.boards_of(volume).has(*it) || state.has_had_copy(guest, *it);
+            let away = state
+                .board_set()
+                .iter()
+                .filter(may_have_copy)
+                .filter(|it| disk_of(&disks, *it).is_none());
+            found
+                .losses
+                .extend(away.map(|it| away_loss(&label, &view.board_name(it))));
         }
         Ok(found)
     }
 
     /// Removes them, once their guest is deleted. Returns a clause that says so.
     pub fn remove(&self, client: &mut Client) -> Result<String> {
-        let mut names = Vec::from_iter(self.copies.iter().map(|it| it.0.to_string()));
-        names.dedup();
-        for (name, board) in &self.copies {
-            let view = client.view()?;
+        let (view, mut names) = (client.view()?, Vec::new());
+        for id in &self.volumes {
             // Somebody may have given it to another guest since.
-            if expected_boards(&view.state, name.as_str()).contains(board) {
-                return Err(
-                    Code::Conflict.error(format!("another guest has the volume {name} by now"))
-                );
+            if let Some(taken) = view.state.all_volumes().find(|it| it.id == *id) {
+                let why = format!("another guest has the volume {} by now", taken.name);
+                return Err(Code::Conflict.error(why));
             }
-            run_when_released(client, &view, *board, &removal(name))?;
+            if let Some(kept) = view.state.kept_volumes().find(|it| it.id == *id) {
+                delete_kept(client, kept, view.state.board_set())?;
+                names.push(kept.name.to_string());
+            }
         }
         Ok(match &names[..] {
             [] => String::new(),

@@ -9,6 +9,9 @@ use super::{is_member, undecided};
 use crate::ClusterView;
 use crate::cluster::words::listed;
 
+/// The cluster state does not know which boards have a foreign volume in place of a guest's.
+const ADOPTION: &str = "If `hearth volume list` shows a foreign volume of that name, `hearth volume adopt NAME` gives it to the guest";
+
 /// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
 pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String> {
     let state = &view.state;
@@ -76,7 +79,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     if view.state.is_container(id) && super::restore_advice(view, id).is_none() {
         return format!(
             "it waits for its volumes on {}. That needs a pool with free space, and its image, which \
-             `hearth apply` pulls",
+             `hearth apply` pulls. {ADOPTION}",
             names(view, lacking)
         );
     }
@@ -97,7 +100,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     }
     if let Some(advice) = super::restore_advice(view, id) {
         return format!(
-            "it waits for its volumes, which are missing on {}. {advice}",
+            "it waits for its volumes, which are missing on {}. {advice}. {ADOPTION}",
             names(view, lacking)
         );
     }
@@ -115,7 +118,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         };
         return format!(
             "it waits for its volumes on {}: see `hearth image list`, add the template {template} where it is \
-             missing{then}",
+             missing{then}. {ADOPTION}",
             names(view, lacking)
         );
     }
@@ -130,7 +133,8 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     format!(
         "it waits for its {which} is not on {} yet. `hearth volume list` shows whether it is being created. If it \
          was lost, put its disk back or restore a backup. Otherwise `hearth apply` creates it as configured (from an \
-         image only if the guest has never run), and `hearth volume create {name} --size SIZE` creates an empty one",
+         image only if the guest has never run), and `hearth volume create {name} --size SIZE` creates an empty one. \
+         {ADOPTION}",
         names(view, lacking)
     )
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, VolumeId};
 use cluster_proto::manifest::Name;
 use cluster_proto::service::jobs::{ExportMode, ImportTarget};
 use cluster_proto::service::volume_stream::CHUNK;
@@ -157,7 +157,10 @@ fn copy_chunk(
     let import = Import {
         name,
         mib: 0,
-        target: ImportTarget::Volume { is_thin: false },
+        target: ImportTarget::Volume {
+            volume_id: VolumeId::NONE,
+            is_thin: false,
+        },
         image,
         mode: ImportMode::Repair(dataset.origin(name), chunk, version),
     };

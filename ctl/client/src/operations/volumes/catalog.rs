@@ -1,11 +1,12 @@
 //! Reads a board's report on its disk, and the catalog of its pool.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::{DatasetEntry, DatasetKind, DatasetPage, DiskReport};
+use cluster_proto::state::types::CopyRole;
 use cluster_proto::wire::codec::whole;
 
-use super::inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
+use super::inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo, VolumeRole};
 pub use crate::cluster::pools::disk_report;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -53,7 +54,11 @@ pub fn read_pool(
     for entry in &entries {
         match entry.kind {
             DatasetKind::Volume if entry.is_ready || entry.is_taken => {
-                disk.volumes.push(volume(entry, &entries))
+                let volume = identified(view, board, volume(entry, &entries));
+                match volume.role {
+                    VolumeRole::Deleted => disk.deleting.push(volume),
+                    _ => disk.volumes.push(volume),
+                }
             }
             DatasetKind::Volume => disk.interrupted.push(volume(entry, &[])),
             DatasetKind::Template => disk.templates.push(TemplateInfo {
@@ -105,6 +110,30 @@ fn read_entries(client: &mut Client, board: BoardId) -> Result<Option<Vec<Datase
     )))
 }
 
+/// Adds what a volume of `board` is to the cluster.
+fn identified(view: &ClusterView, board: BoardId, volume: VolumeInfo) -> VolumeInfo {
+    let id = view.state.dataset_id(board, &volume.name, volume.id);
+    let role = match view.state.copy_role(board, &volume.name, id) {
+        CopyRole::Attached(_) => VolumeRole::Attached,
+        CopyRole::Kept => VolumeRole::Kept,
+        CopyRole::Former => VolumeRole::Former,
+        CopyRole::Deleted { unless_snapshot }
+            if !unless_snapshot || volume.snapshots.is_empty() =>
+        {
+            VolumeRole::Deleted
+        }
+        CopyRole::Deleted { .. } | CopyRole::Foreign => VolumeRole::Foreign,
+    };
+    let expected = view.state.attached_on(&volume.name, BoardSet::of(board));
+    let is_namesake = expected.is_some() && role != VolumeRole::Attached && volume.ready;
+    VolumeInfo {
+        id,
+        role,
+        is_namesake,
+        ..volume
+    }
+}
+
 fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
     let snapshots = all
         .iter()
@@ -117,6 +146,9 @@ fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
     });
     VolumeInfo {
         name: entry.name.to_string(),
+        id: entry.volume_id,
+        role: VolumeRole::Foreign,
+        is_namesake: false,
         bytes: entry.bytes,
         read_only: entry.is_read_only,
         used: entry.is_taken,

@@ -6,22 +6,24 @@ use cluster_proto::state::types::Phase;
 use storage::VolumeName;
 
 use super::disks::{disk, disks, no_disk};
+use super::identity::delete_kept;
 use super::task::{RELEASE_TIMEOUT, removal, run_task};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::replicas::names_of;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 /// Removes volumes that an operation no longer needs, even if it was cancelled. Failures are reported as notes.
 pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[VolumeName], board: BoardId) {
     client.cancel_token().reset();
     for name in names {
         if let Err(why) = remove_when_released(client, view, name, board) {
-            let board = view.board_name(board);
-            client.note(format!(
-                "{why}; `hearth volume remove {name} --board {board}` frees the space of {name}"
-            ));
+            client.note(leftover_note(&why, name, &view.board_name(board)));
         }
     }
+}
+
+fn leftover_note(why: &Error, name: &VolumeName, board: &str) -> String {
+    format!("{why}; `hearth volume remove {name} --board {board}` frees the space of {name}")
 }
 
 /// Removes an unused volume if it exists. Its board may first have to learn that it is unused, or finish another job.
@@ -31,6 +33,11 @@ pub fn remove_when_released(
     name: &VolumeName,
     board: BoardId,
 ) -> Result<()> {
+    let now = client.view()?;
+    let mut kept = now.state.kept_volumes();
+    if let Some(kept) = kept.find(|it| it.name == name.as_str() && it.boards.has(board)) {
+        return delete_kept(client, kept, BoardSet::of(board));
+    }
     let deadline = client.deadline(RELEASE_TIMEOUT);
     loop {
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
@@ -65,7 +72,19 @@ pub fn remove_dropped(client: &mut Client, guest: GuestId, boards: BoardSet) -> 
     let dropped = stay.fold(boards, |left, it| left - view.state.boards_of(it));
     for board in dropped.iter() {
         match is_safe {
-            true => clean_up(client, &view, &names, board),
+            true => {
+                let found = disk(client, &view, board)?;
+                if found.is_none() {
+                    client.notes(names.iter().map(|it| leftover_note(&no_disk(&view, board), it, &view.board_name(board))));
+                }
+                // Another volume may have the name of one on that board.
+                let is_former = |name: &VolumeName| {
+                    let copy = found.as_ref().and_then(|it| it.any_volume(name));
+ copy.is_some_and(|it| view.state.volumes_of(guest).any(|own| own.id == it.id))
+                };
+                let former = Vec::from_iter(names.iter().filter(|it| is_former(it)).cloned());
+                clean_up(client, &view, &former, board);
+            }
             false => client.note(format!(
                 "no board answers that has all of the data of {}, so the copy on {} is left where it is",
                 view.guest_name(guest),

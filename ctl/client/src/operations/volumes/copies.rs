@@ -13,8 +13,8 @@ use super::board_choice::{Candidate, rank};
 use super::cleanup::{clean_up, remove_dropped};
 use super::create::{VolumeSpec, check_copy_count};
 use super::disks::{
-    Disk, VolumeInfo, attachments, disk_of, hosts, no_disk, optional_board, snapshots_on,
-    volume_name,
+    Disk, VolumeInfo, attachments, disk_of, hosts, no_disk, no_volume, optional_board,
+    snapshots_on, volume_name,
 };
 use super::drop_replica::{DroppedReplica, replica_loss};
 use super::figures::counted_disks;
@@ -424,6 +424,7 @@ impl SecondCopy {
 fn originals(disk: &Disk, names: &[VolumeName]) -> Result<Vec<VolumeInfo>> {
     let find = |name| match disk.volume(name) {
         Some(volume) if !volume.read_only => Ok(volume.clone()),
+        None => Err(no_volume(name)),
         _ => Err(Code::Conflict.error(format!(
             "{name} is read-only on {}, and such a volume has one copy",
             disk.board

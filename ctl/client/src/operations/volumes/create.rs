@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::ids::{BoardId, BoardSet, VolumeId};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::service::jobs::{ImportTarget, JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
@@ -16,6 +16,7 @@ use super::disks::{
     Disk, VolumeCopy, board_ids, claims, disk, disk_of, disks, expected_boards, marked_disks, mib,
     name_list, no_disk, volume_name,
 };
+use super::identity::NewCopies;
 use super::import::{Import, thin_bytes};
 use super::inventory::VolumeInfo;
 use super::task::{start_task, wire_name};
@@ -135,6 +136,7 @@ fn prepare(client: &mut Client, request: &CreateVolumeRequest) -> Result<Creatio
     };
     let spec = VolumeSpec {
         name,
+        id: None,
         bytes,
         is_thin: request.thin || request.template.is_some(),
         contents,
@@ -210,6 +212,8 @@ pub fn create_volume(client: &mut Client, spec: VolumeSpec, boards: &[BoardId]) 
 /// A volume that is to be created.
 pub struct VolumeSpec {
     pub name: VolumeName,
+    /// The volume of which this is a further copy.
+    pub id: Option<VolumeId>,
     /// Its size; with a template, 0 stands for the template's.
     pub bytes: u64,
     pub is_thin: bool,
@@ -232,6 +236,7 @@ impl VolumeSpec {
     pub fn replica(name: &VolumeName, original: &VolumeInfo) -> Self {
         Self {
             name: name.clone(),
+            id: Some(original.id),
             bytes: original.bytes,
             is_thin: original.thin,
             contents: Contents::Replica,
@@ -252,9 +257,23 @@ impl VolumeSpec {
         boards: &[BoardId],
         wait: Wait,
     ) -> Result<bool> {
+        let all = boards.iter().copied().collect();
+        let copies = NewCopies::prepare(client, view, (&self.name, self.id), all)?;
+        let is_finished = self.create(client, view, (copies.id, boards), wait)?;
+        copies.record(client, view).map(|()| is_finished)
+    }
+
+    fn create(
+        self,
+        client: &mut Client,
+        view: &ClusterView,
+        (volume_id, boards): (VolumeId, &[BoardId]),
+        wait: Wait,
+    ) -> Result<bool> {
         let (name, mib, is_thin) = (wire_name(&self.name), mib(self.bytes)?, self.is_thin);
         let create = |is_thin, origin| JobTask::Create {
             name: name.clone(),
+            volume_id,
             mib,
             is_thin,
             origin,
@@ -268,6 +287,7 @@ impl VolumeSpec {
             Contents::Zeros => create(is_thin, None),
             Contents::Replica => JobTask::CreateReplica {
                 name,
+                volume_id,
                 mib,
                 is_thin,
                 origin: None,
@@ -288,7 +308,7 @@ impl VolumeSpec {
                 let import = Import::whole(
                     &self.name,
                     mib,
-                    ImportTarget::Volume { is_thin },
+                    ImportTarget::Volume { volume_id, is_thin },
                     &mut image,
                 );
                 return import.run(client, view, boards).map(|()| true);

@@ -7,7 +7,7 @@ use hearth_pack::{FullClusterState, Size};
 use storage::VolumeName;
 
 use super::catalog::{disk_report, read_pool};
-pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo};
+pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo, VolumeRole};
 use crate::operations::replicas::{boards_of, names_of};
 use crate::plan::loss::VolumeSize;
 use crate::{Client, ClusterView, Code, Error, Result};
@@ -58,15 +58,14 @@ pub fn marked_disks(
     named: &[BoardId],
 ) -> Result<Vec<(BoardId, Disk)>> {
     let mut all = disks(client, view, named)?;
-    all.iter_mut()
-        .for_each(|(board, disk)| mark_used(disk, view, *board));
+    all.iter_mut().for_each(|it| mark_used(&mut it.1));
     Ok(all)
 }
 
 /// Also marks the volumes of stopped and pending guests as used. A board reports only those that are open.
-fn mark_used(disk: &mut Disk, view: &ClusterView, board: BoardId) {
+fn mark_used(disk: &mut Disk) {
     for volume in &mut disk.volumes {
-        volume.used |= expected_boards(&view.state, &volume.name).contains(&board);
+        volume.used |= volume.role == VolumeRole::Attached;
     }
 }
 
@@ -98,18 +97,22 @@ pub enum CopyState {
     Replica(u32),
 }
 
-/// Asks a board for the state of the replica that consists of these volumes.
+/// Asks a board for the state of its replica of a guest's volumes.
 pub fn copy_state(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
-    names: &[String],
+    guest: GuestId,
 ) -> Result<CopyState> {
     let Some(disk) = disk(client, view, board)? else {
         return Ok(CopyState::Unknown);
     };
-    let find = |name: &String| disk.volumes.iter().find(|it| it.name == *name);
-    let replicas: Option<Vec<_>> = names.iter().map(|it| Some(find(it)?.replica)).collect();
+    let find = |volume: &Volume| disk.volumes.iter().find(|it| it.id == volume.id);
+    let replicas: Option<Vec<_>> = view
+        .state
+        .replicated(guest)
+        .map(|it| Some(find(it)?.replica))
+        .collect();
     Ok(match replicas.as_deref() {
         None => CopyState::Missing,
         Some([first, rest @ ..]) if *first != 0 && rest.iter().all(|it| it == first) => {
@@ -154,6 +157,11 @@ pub fn expected_boards(state: &FullClusterState, name: &str) -> Vec<BoardId> {
     boards.sort_unstable();
     boards.dedup();
     boards
+}
+
+/// True if a guest's volume or a kept one has this name, on any board.
+pub fn is_known_name(state: &FullClusterState, name: &str) -> bool {
+    state.volume_on(name, state.board_set()).is_some()
 }
 
 /// The cluster state's entries for local and replicated volumes called `name`.

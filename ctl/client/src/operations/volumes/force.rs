@@ -175,14 +175,9 @@ fn copies(
     id: GuestId,
     holders: BoardSet,
 ) -> Result<Copies> {
-    let names: Vec<_> = view
-        .state
-        .replicated(id)
-        .map(|it| it.name.to_string())
-        .collect();
     let reported = holders
         .iter()
-        .map(|board| Ok((board, copy_state(client, view, board, &names)?)));
+        .map(|board| Ok((board, copy_state(client, view, board, id)?)));
     reported.collect()
 }
 

@@ -1,11 +1,12 @@
 //! The contents of one board's disk, and the checks that need nothing else.
 
+use cluster_proto::ids::VolumeId;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
-use crate::base::ids::{FormatId, hex};
+use crate::base::ids::{FormatId, hex, hex_volume_id};
 use crate::plan::loss::{Loss, SnapshotName, VolumeFingerprint};
 use crate::{Code, Result};
 
@@ -28,9 +29,29 @@ pub struct Disk {
     /// What interrupted imports have left. Repeating one continues it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub interrupted: Vec<VolumeInfo>,
+    /// The volumes that are deleted, and that it has yet to remove.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleting: Vec<VolumeInfo>,
     /// Its templates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub templates: Vec<TemplateInfo>,
+}
+
+/// What a volume on one disk is to the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeRole {
+    /// A guest has it, or gets it at its next start.
+    Attached,
+    /// No guest has it, and it stays until it is removed.
+    Kept,
+    /// It is what is left of a volume whose copies are on other boards.
+    Former,
+    /// It is being deleted.
+    Deleted,
+    /// The cluster does not know it, and no board uses or overwrites it.
+    #[default]
+    Foreign,
 }
 
 /// A volume on one disk.
@@ -38,6 +59,13 @@ pub struct Disk {
 pub struct VolumeInfo {
     /// Its name.
     pub name: String,
+    /// The ID that all its copies have.
+    #[serde(default, with = "hex_volume_id")]
+    #[schemars(with = "String")]
+    pub id: VolumeId,
+    /// What it is to the cluster.
+    #[serde(default)]
+    pub role: VolumeRole,
     /// Its size.
     pub bytes: u64,
     /// True if guests may only read it.
@@ -60,6 +88,9 @@ pub struct VolumeInfo {
     /// Its snapshots, oldest first.
     #[serde(default)]
     pub snapshots: Vec<SnapshotInfo>,
+    /// True if a guest expects another volume under its name on this disk.
+    #[serde(skip)]
+    pub is_namesake: bool,
     /// The name of the replica that it is part of; 0 if it is new or its resync is incomplete.
     #[serde(skip)]
     pub replica: u32,
@@ -103,8 +134,13 @@ pub struct TemplateInfo {
 }
 
 impl Disk {
-    /// The volume of that name.
+    /// The volume of that name, unless it only has the name of a guest's.
     pub fn volume(&self, name: &VolumeName) -> Option<&VolumeInfo> {
+        self.any_volume(name).filter(|it| !it.is_namesake)
+    }
+
+    /// Whichever volume has that name.
+    pub fn any_volume(&self, name: &VolumeName) -> Option<&VolumeInfo> {
         self.volumes.iter().find(|it| it.name == name.as_str())
     }
 
@@ -160,12 +196,18 @@ impl Disk {
     pub fn check_creatable(&self, name: &VolumeName, mib: u32) -> Result<()> {
         let (board, bytes) = (&self.board, u64::from(mib) << 20);
         let reused = self.reusable_bytes(name);
-        Err(match self.volume(name) {
+        Err(match self.any_volume(name) {
             Some(it) if !it.ready => Code::Busy.error(format!(
                 "{board} is creating the volume {name}: wait for that"
             )),
             Some(it) if it.used => Code::AlreadyExists.error(format!(
                 "{board} has a volume {name} already, which is a guest's"
+            )),
+            Some(it) if it.is_namesake => Code::AlreadyExists.error(format!(
+                "{board} has a volume {name} of {} that is not its guest's. `hearth volume adopt {name}` gives it to a \
+                 guest that has no other, `hearth volume export {name} FILE --board {board}` saves it, and `hearth \
+                 volume remove {name} --board {board}` removes it",
+                Size(it.bytes)
             )),
             Some(it) => Code::AlreadyExists.error(format!(
                 "{board} has a volume {name} of {} already: choose another name, or remove \
@@ -241,7 +283,7 @@ impl Disk {
         let mut names =
             (1..).filter_map(|number| VolumeName::new(&format!("{stem}-{suffix}-{number}")));
         names
-            .find(|it| self.volume(it).is_none() && !taken.contains(it))
+            .find(|it| self.any_volume(it).is_none() && !taken.contains(it))
             .expect("a disk has few volumes")
     }
 
@@ -294,6 +336,7 @@ impl VolumeInfo {
     /// The loss of this unused volume of `board`, with its snapshots.
     pub fn loss(&self, name: &VolumeName, board: &str) -> Loss {
         let fingerprint = VolumeFingerprint {
+            id: self.id,
             bytes: self.bytes,
             read_only: self.read_only,
             replica: self.replica,

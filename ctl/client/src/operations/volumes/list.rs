@@ -69,7 +69,7 @@ pub fn list_of_guest(client: &mut Client, guest: &str) -> Result<VolumeList> {
             continue;
         };
         (disk.volumes).retain(|volume| names.iter().any(|it| it.as_str() == volume.name));
-        (disk.interrupted, disk.templates) = (Vec::new(), Vec::new());
+        (disk.interrupted, disk.deleting, disk.templates) = Default::default();
         list.boards.push(disk);
     }
     Ok(list)

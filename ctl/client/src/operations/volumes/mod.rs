@@ -3,13 +3,15 @@
 //! The building blocks, in reading order: `disks` and `catalog` ask for the `inventory` of boards, and `task` runs a
 //! job on them (`trouble` has its errors). `import` and `download` stream a volume's contents, which `temporary` keeps
 //! on their way to another board. `cleanup` frees what is no longer needed. `template_copy` brings a template to the
-//! boards that need it. `figures` has boards count their used space.
+//! boards that need it. `figures` has boards count their used space. `identity` tells the cluster state about
+//! volumes that no guest has.
 //!
-//! `create`, `remove`, `replace`, `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
-//! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
+//! `create`, `adopt`, `remove`, `replace`, `grow`, `snapshot`, `export` and `diff` work on one volume. The last three
+//! choose a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
 //! `copies`, `relocate`, `drop_replica` and `force` work on all replicas of a guest. `provision` finds the volumes a
 //! configuration needs, `board_choice` the boards for new copies, and `reclaimable` what can go from a full pool.
 
+mod adopt;
 pub(crate) mod block_repair;
 pub(crate) mod board_choice;
 pub(crate) mod catalog;
@@ -26,13 +28,14 @@ mod export;
 pub(crate) mod figures;
 mod force;
 pub(crate) mod grow;
+pub(crate) mod identity;
 pub(crate) mod import;
 pub(crate) mod inventory;
 mod list;
 pub(crate) mod provision;
 pub(crate) mod reclaimable;
 pub(crate) mod relocate;
-mod remove;
+pub(crate) mod remove;
 pub(crate) mod repair;
 mod replace;
 mod scrub;
@@ -43,6 +46,7 @@ pub(crate) mod template_copy;
 pub(crate) mod temporary;
 pub(crate) mod trouble;
 
+pub use adopt::{AdoptRequest, plan_adopt};
 pub use check::{CheckReport, CheckRequest, plan_check};
 pub use copies::{CopiesRequest, plan_copies};
 pub use create::{CreateVolumeRequest, VolumeChanged, plan_create};
@@ -53,7 +57,7 @@ pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
 pub use import::ContentId;
-pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
+pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo, VolumeRole};
 pub use list::{VolumeList, list, list_exact, list_of_guest};
 pub use relocate::{MoveRequest, plan_move};
 pub use remove::{RemoveRequest, plan_remove};

@@ -3,12 +3,15 @@
 use std::cmp::Reverse;
 
 use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::state::types::CopyRole;
 use cluster_proto::state::types::Manager;
 use hearth_pack::Size;
 
 use super::disks::{Disk, VolumeInfo};
+use super::inventory::VolumeRole;
 use crate::ClusterView;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
+use crate::plan::loss::{Loss, LossKind};
 
 /// How many things a note names.
 const MAX_LISTED: usize = 3;
@@ -64,12 +67,12 @@ pub fn former_copies<'a>(
     let unused = disk
         .volumes
         .iter()
-        .filter(move |it| user(view, board, it).is_none());
+        .filter(|it| it.role == VolumeRole::Former);
     unused.filter_map(move |volume| {
         let (name, board) = (&volume.name, &disk.board);
         let mut all = state.all_volumes();
         let guest = all
-            .find(|it| it.name == name.as_str() && has_moved_on(it.guest))?
+            .find(|it| it.id == volume.id && has_moved_on(it.guest))?
             .guest;
         Some(format!(
             "{board} still has a former copy of volume {name} ({}), which {} no longer uses: \
@@ -82,10 +85,10 @@ pub fn former_copies<'a>(
 
 /// The guest that has this volume of `board`.
 fn user(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<GuestId> {
-    let mut all = view.state.all_volumes();
-    let attached =
-        all.find(|it| it.name == volume.name.as_str() && view.state.boards_of(it).has(board));
-    attached.map(|it| it.guest)
+    match view.state.copy_role(board, &volume.name, volume.id) {
+        CopyRole::Attached(guest) => Some(guest),
+        _ => None,
+    }
 }
 
 fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<Item> {
@@ -127,4 +130,32 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
             view.guest_name(guest)
         ),
     })
+}
+
+/// The data that leaves the cluster with `board`: the kept volumes of which no other board is known to have all data,
+/// and the foreign ones on its `disk`.
+pub fn left_on(view: &ClusterView, board: BoardId, disk: Option<&Disk>) -> Vec<Loss> {
+    let volumes = || disk.into_iter().flat_map(|it| &it.volumes);
+    let kept = view
+        .state
+        .kept_volumes()
+        .filter(|it| it.newest().has(board) && it.current.without(board).is_empty());
+    let kept = kept.map(|kept| {
+        let copy = volumes().find(|it| it.id == kept.id);
+        ("kept", kept.name.as_str(), copy.map(|it| it.bytes))
+    });
+    let foreign = volumes().filter(|it| it.role == VolumeRole::Foreign);
+    let foreign = foreign.map(|it| ("foreign", it.name.as_str(), Some(it.bytes)));
+    let board = view.board_name(board);
+    let loss = |(role, name, bytes): (&str, &str, Option<u64>)| {
+        let size = bytes
+            .map(|it| format!(" ({})", Size(it)))
+            .unwrap_or_default();
+        let text = format!(
+            "the {role} volume {name}{size} leaves the cluster with {board}; `hearth volume export {name} FILE --board \
+             {board}` saves it first"
+        );
+        Loss::new(LossKind::Volume, name, text).on(&board)
+    };
+    kept.chain(foreign).map(loss).collect()
 }

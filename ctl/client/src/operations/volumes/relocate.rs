@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
 use super::board_choice::{Candidate, rank};
+use super::cleanup::remove_when_released;
 use super::create::{VolumeSpec, create_volume};
 use super::disks::{Disk, VolumeInfo, disk_of, no_disk, optional_board};
 use super::drop_replica::choose_from;
 use super::figures::counted_disks;
-use super::task::{removal, run_task};
 use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::cluster::words::listed;
@@ -419,14 +419,19 @@ impl NewReplica {
     /// Creates the volumes and makes them a replica.
     fn create(&self, client: &mut Client) -> Result<()> {
         let (to, view) = (self.to, client.view()?);
-        let had_copy = view.state.has_had_copy(self.guest, to);
         let advice = "The copies are where they were: repeat this command";
         for volume in &self.volumes {
             match &volume.existing {
                 // The guest's own former copy only has to catch up.
-                Some(it) if had_copy && it.replica != 0 && it.snapshots.is_empty() => continue,
+                Some(it)
+                    if it.id == volume.original.id
+                        && it.replica != 0
+                        && it.snapshots.is_empty() =>
+                {
+                    continue;
+                }
                 // Its data until the resync begins, and its snapshots for good, would pass for the guest's.
-                Some(_) => run_task(client, &view, &[to], removal(&volume.name))?,
+                Some(_) => remove_when_released(client, &view, &volume.name, to)?,
                 None => {}
             }
             create_volume(
@@ -456,7 +461,7 @@ fn replica_volumes(
     let mut all = holders.into_iter().map(|(_, disk)| {
         let volumes = view.state.replicated(id).map(|volume| {
             let mut matching = disk.volumes.iter();
-            let found = matching.find(|it| it.name == volume.name.as_str())?;
+            let found = matching.find(|it| it.id == volume.id)?;
             Some((VolumeName::new(&volume.name)?, found.clone()))
         });
         volumes.collect::<Option<Vec<_>>>()

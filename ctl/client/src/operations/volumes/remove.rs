@@ -1,6 +1,7 @@
 //! Removes an unused volume.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::DetachedVolume;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
@@ -10,11 +11,13 @@ use super::disks::{
     VolumeInfo, attachments, board_ids, claims, disk_of, expected_boards, hosts, marked_disks,
     name_list, no_disk, volume_name,
 };
+use super::identity::delete_kept;
 use super::relocate::move_in_progress;
 use super::task::{removal, run_task};
 use crate::cluster::words::listed;
+use crate::operations::replicas::board_names;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refuse_if_cancelled};
-use crate::plan::loss::Loss;
+use crate::plan::loss::{Loss, LossKind};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -45,15 +48,26 @@ impl Request for RemoveRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
         let (name, named) = (volume_name(&self.name)?, board_ids(client, &self.boards)?);
-        let removal = Removal::check(client, name, &named)?;
-        let step = format!("remove volume {}", self.name);
+        let removal = Removal::find(client, name, &named, true)?;
+        let step = match removal.kept().next().filter(|_| named.is_empty()) {
+            Some(_) => format!("remove volume {}, and any former copy of it", self.name),
+            None => format!("remove volume {}", self.name),
+        };
         Ok((Effects::step(step).losing(removal.losses()), removal))
     }
 
     fn run(&self, client: &mut Client, removal: Removal, _: &Effects) -> Result<VolumeChanged> {
         removal.run(client)?;
-        client.notes(removal.absent_note(&self.boards));
-        Ok(removal.answer(None))
+        client.notes(match removal.away.is_empty() {
+            true if removal.kept().next().is_some() => None,
+            true => removal.absent_note(&self.boards),
+            false => Some(removal.away_note()),
+        });
+        let mut answer = removal.answer(None);
+        answer
+            .boards
+            .extend(removal.away.iter().map(|it| removal.view.board_name(it)));
+        Ok(answer)
     }
 }
 
@@ -94,31 +108,62 @@ fn refuse_until_moved(view: &ClusterView, name: &VolumeName, board: BoardId) -> 
     }
 }
 
+/// The loss of a volume's copy on a board that does not answer.
+pub(crate) fn away_loss(name: &VolumeName, board: &str) -> Loss {
+    let text =
+        format!("volume {name} of {board} is deleted with its snapshots when {board} returns");
+    Loss::new(LossKind::Volume, name.as_str(), text).on(board)
+}
+
 /// Copies of a volume that no guest has according to `view`.
 pub(crate) struct Removal {
     pub(super) view: ClusterView,
     pub(super) name: VolumeName,
     pub(super) copies: Vec<UnusedCopy>,
+    /// The boards that keep a copy, and do not answer.
+    away: BoardSet,
+    /// The boards that are meant, whether they have a copy or not.
+    scope: BoardSet,
 }
 
 impl Removal {
     /// Checks the copies on the `named` boards or, if there are none, on all that have one.
     pub(super) fn check(client: &mut Client, name: VolumeName, named: &[BoardId]) -> Result<Self> {
+        Self::find(client, name, named, false)
+    }
+
+    fn find(
+        client: &mut Client,
+        name: VolumeName,
+        named: &[BoardId],
+        includes_away: bool,
+    ) -> Result<Self> {
         let view = client.view()?;
         let disks = marked_disks(client, &view, named)?;
+        let scope = match named {
+            [] => view.state.board_set(),
+            _ => named.iter().copied().collect(),
+        };
+        let kept = view
+            .state
+            .kept_volumes()
+            .filter(|it| includes_away && it.name == name.as_str());
+        let away = kept.flat_map(|it| (it.boards & scope).iter());
+        let away: BoardSet = away.filter(|it| disk_of(&disks, *it).is_none()).collect();
         let holders = disks
             .iter()
             .filter(|it| it.1.volume_or_remains(&name).is_some());
-        let boards = match named {
+        let boards: Vec<_> = match named {
             [] => holders.map(|it| it.0).collect(),
-            _ => named.to_vec(),
+            _ => (scope - away).iter().collect(),
         };
-        if boards.is_empty() && disks.iter().any(|it| it.1.template(&name).is_some()) {
+        let is_nowhere = boards.is_empty() && away.is_empty();
+        if is_nowhere && disks.iter().any(|it| it.1.template(&name).is_some()) {
             return Err(Code::NotFound.error(format!(
                 "{name} is a template: `hearth image delete {name}` deletes it"
             )));
         }
-        if boards.is_empty() {
+        if is_nowhere {
             return Err(Code::NotFound.error(format!(
                 "no board has a volume {name}: see `hearth volume list`"
             )));
@@ -133,7 +178,34 @@ impl Removal {
                 volume: disk.check_removable(&name)?.clone(),
             });
         }
-        Ok(Self { view, name, copies })
+        Ok(Self {
+            view,
+            name,
+            copies,
+            away,
+            scope,
+        })
+    }
+
+    /// The kept volumes that these copies belong to.
+    fn kept(&self) -> impl Iterator<Item = &DetachedVolume> {
+        let named = self
+            .view
+            .state
+            .kept_volumes()
+            .filter(|it| it.name == self.name.as_str());
+        named.filter(|kept| {
+            !(kept.boards & self.away).is_empty()
+                || self.copies.iter().any(|it| it.volume.id == kept.id)
+        })
+    }
+
+    fn away_note(&self) -> String {
+        let boards = board_names(&self.view, self.away);
+        format!(
+            "no answer from {boards}: a board deletes its copy of {} when it returns",
+            self.name
+        )
     }
 
     /// Warns that boards which are away keep their copies, unless the user has `named` the boards.
@@ -148,7 +220,11 @@ impl Removal {
 
     fn losses(&self) -> Vec<Loss> {
         let loss = |it: &UnusedCopy| it.volume.loss(&self.name, &self.view.board_name(it.board));
-        self.copies.iter().map(loss).collect()
+        let away = self
+            .away
+            .iter()
+            .map(|it| away_loss(&self.name, &self.view.board_name(it)));
+        self.copies.iter().map(loss).chain(away).collect()
     }
 
     fn run(&self, client: &mut Client) -> Result<()> {
@@ -158,12 +234,15 @@ impl Removal {
             return Err(Code::StalePlan.error("a guest has the volume by now"));
         }
         refuse_if_cancelled(client)?;
-        run_task(
-            client,
-            &self.view,
-            &boards_of(&self.copies),
-            removal(&self.name),
-        )
+        for kept in self.kept() {
+            delete_kept(client, kept, self.scope)?;
+        }
+        let others = self
+            .copies
+            .iter()
+            .filter(|it| self.kept().all(|kept| kept.id != it.volume.id));
+        let boards = Vec::from_iter(others.map(|it| it.board));
+        run_task(client, &self.view, &boards, removal(&self.name))
     }
 
     pub(super) fn answer(&self, bytes: Option<u64>) -> VolumeChanged {

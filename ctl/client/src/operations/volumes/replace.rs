@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, BoardSet};
 use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use storage::VolumeName;
 use super::cleanup::clean_up;
 use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
 use super::disks::{Disk, VolumeInfo, board_ids, disk_of, disks, no_disk, volume_name};
+use super::identity::record;
 use super::import::thin_bytes;
 use super::remove::{Removal, UnusedCopy, boards_of};
 use super::task::{exchange, run_task};
@@ -218,6 +219,7 @@ impl Replacement {
         {
             let spec = VolumeSpec {
                 name: self.upload_name(&copies[0]).clone(),
+                id: None,
                 bytes: copies[0].volume.bytes,
                 is_thin: copies[0].volume.thin,
                 contents: Contents::Image(client.open_image(&request.source(), None)?),
@@ -263,6 +265,7 @@ impl Replacement {
     fn exchange(&self, client: &mut Client) -> Result<()> {
         let (Removal { view, name, .. }, boards) = (&self.old, self.holders());
         let (staged, former) = (&self.staged_as, &self.former_as);
+        self.record_current(client, &[])?;
         run_task(client, view, &boards, exchange(name, staged, former)).map_err(|error| {
             error.map_message(|why| {
                 format!(
@@ -271,9 +274,21 @@ impl Replacement {
                 )
             })
         })?;
-        for board in boards {
+        for &board in &boards {
             clean_up(client, view, std::slice::from_ref(former), board);
         }
-        Ok(())
+        self.record_current(client, &boards)
+    }
+
+    /// Records that only `boards` are known to have the volume's newest contents.
+    fn record_current(&self, client: &mut Client, boards: &[BoardId]) -> Result<()> {
+        let (Removal { view, name, .. }, boards) =
+            (&self.old, BoardSet::from_iter(boards.iter().copied()));
+        let is_replaced = |id| self.old.copies.iter().any(|it| it.volume.id == id);
+        let mut kept = view
+            .state
+            .kept_volumes()
+            .filter(|it| it.boards.len() > 1 && is_replaced(it.id));
+        kept.try_for_each(|it| record(client, (name, it.id), it.boards, it.boards & boards))
     }
 }

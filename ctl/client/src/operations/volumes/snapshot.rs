@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
 use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
-use super::disks::{Disk, VolumeCopy, board_ids, disks, volume_name};
+use super::disks::{Disk, VolumeCopy, board_ids, disks, is_known_name, volume_name};
 use super::repair::{first_sound, with_repair};
 use super::source;
 use crate::cluster::key_guard::Use;
@@ -101,11 +101,17 @@ impl Snapshot {
         let disks = disks(client, &view, &[])?;
         let mut copies = source::choose(&view, &source, &disks, &named, |it| client.note(it))?;
         // A configuration refers to a snapshot by its name alone, so no other board may have that name.
-        if let Some((_, Disk { board, .. })) = disks.iter().find(|it| it.1.volume(&name).is_some())
+        if let Some((_, Disk { board, .. })) =
+            disks.iter().find(|it| it.1.any_volume(&name).is_some())
         {
             return Err(Code::AlreadyExists.error(format!(
                 "{board} has a volume {name} already: choose another name, or remove it \
                  first (`hearth volume remove {name} --board {board}`)"
+            )));
+        }
+        if is_known_name(&view.state, name.as_str()) {
+            return Err(Code::AlreadyExists.error(format!(
+                "the cluster has a volume {name} already: choose another name"
             )));
         }
         let writer = copies
@@ -154,6 +160,7 @@ impl Snapshot {
             .collect();
         let spec = VolumeSpec {
             name: self.name.clone(),
+            id: None,
             bytes: copy.bytes,
             is_thin: false,
             contents: Contents::CopyOf(self.source.clone()),

@@ -1,10 +1,12 @@
 //! Which board's copy of a volume a snapshot or an export reads.
 
 use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::state::types::DetachedVolume;
 use cluster_proto::state::types::{Phase, Replicas, VolumeKind};
 use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, attachments, expected_boards};
+use super::inventory::{VolumeInfo, VolumeRole};
 use crate::cluster::words::listed;
 use crate::operations::replicas::fallback::{incomplete_boards, last_resort};
 use crate::{ClusterView, Code, Result};
@@ -20,16 +22,29 @@ pub fn choose(
 ) -> Result<Vec<VolumeCopy>> {
     let is_named = |board: BoardId| named.contains(&board);
     let in_use = expected_boards(&view.state, name.as_str());
-    let mut copies = Vec::new();
+    let kept = Vec::from_iter(
+        view.state
+            .kept_volumes()
+            .filter(|it| it.name == name.as_str()),
+    );
+    let is_wanted = |board, volume: &VolumeInfo| match (&in_use[..], &kept[..]) {
+        ([], []) => true,
+        ([], _) => kept
+            .iter()
+            .any(|it| it.id == volume.id && it.newest().has(board)),
+        _ => volume.role == VolumeRole::Attached,
+    };
+    let (mut copies, mut found) = (Vec::new(), Vec::new());
     let (mut stale, mut incomplete) = (Vec::new(), None);
     for (board, disk) in disks {
-        // A volume that only shares the name of a guest's is read only when its board is named.
+        // A volume that only shares the name of a known one is read only when its board is named.
         let is_meant =
-            is_named(*board) || named.is_empty() && (in_use.is_empty() || in_use.contains(board));
-        let Some(volume) = disk.volume(name).filter(|it| it.ready && is_meant) else {
+            |it: &VolumeInfo| is_named(*board) || named.is_empty() && is_wanted(*board, it);
+        let Some(volume) = disk.any_volume(name).filter(|it| it.ready && is_meant(it)) else {
             continue;
         };
-        match replicas(view, name, *board) {
+        found.push(volume);
+        match replicas(view, name, *board).filter(|_| volume.role == VolumeRole::Attached) {
             Some((guest, _)) if incomplete_boards(view, guest).has(*board) => {
                 incomplete = Some(guest)
             }
@@ -63,7 +78,10 @@ pub fn choose(
             )),
         });
     };
-    let set = replicas(view, name, first).map(|it| it.1);
+    let is_attached = found.iter().any(|it| it.role == VolumeRole::Attached);
+    let set = replicas(view, name, first)
+        .filter(|_| is_attached)
+        .map(|it| it.1);
     if let Some(set) = set.filter(|it| it.in_sync.is_empty() && !it.forced) {
         // Only the disks know which copy is the newest, unless the guest has never run.
         let is_new = |board| {
@@ -85,7 +103,15 @@ pub fn choose(
         }
     }
     let are_in_sync = set.is_some_and(|set| boards.iter().all(|it| set.on(*it).is_some()));
-    if copies.len() > 1 && !are_in_sync {
+    // Versions also show what was done to a disk while its board was off.
+    let are_equal = found.iter().all(|it| {
+        let is_current = |kept: &&DetachedVolume| {
+            kept.id == it.id && boards.iter().all(|it| kept.current.has(*it))
+        };
+        (it.id, it.version) == (found[0].id, found[0].version)
+            && (it.version != 0 || kept.iter().any(is_current))
+    });
+    if copies.len() > 1 && !are_in_sync && (is_attached || !are_equal) {
         let all = names(&boards);
         return Err(Code::InvalidRequest.error(format!(
             "{all} have a volume {name}: say which one by --board"
@@ -214,8 +240,13 @@ mod tests {
         named: &[BoardId],
     ) -> Result<Vec<BoardId>, String> {
         let disk = |&(board, replica): &(BoardId, u32)| {
+            let is_attached = expected_boards(&scene.0.state, "data").contains(&board);
             let volume = VolumeInfo {
                 name: "data".into(),
+                role: match is_attached {
+                    true => VolumeRole::Attached,
+                    false => VolumeRole::Foreign,
+                },
                 bytes: 1 << 20,
                 read_only: false,
                 used: false,

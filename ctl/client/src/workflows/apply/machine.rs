@@ -1,6 +1,6 @@
 //! How two versions of a guest, or of a group's template, differ.
 
-use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, GuestId, GuestSet, VolumeId};
 use cluster_proto::manifest::MAX_NICS;
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{
@@ -228,6 +228,8 @@ impl<'a> Machine<'a> {
     fn volumes(&self, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
         let comparable = |it: &Volume| Volume {
             guest: GuestId(0),
+            // The cluster fills it in.
+            id: VolumeId::NONE,
             // A local volume stays where it has moved to. The boards of a replicated one were settled when it was
             // created.
             board: match it.kind {

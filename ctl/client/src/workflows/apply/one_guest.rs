@@ -20,9 +20,7 @@ use super::types::{ApplyRequest, PlannedChange};
 use crate::cluster::submit::rehearse;
 use crate::operations::replicas::{board_names, names_in, names_of};
 use crate::operations::volumes::disks::is_to_run;
-use crate::operations::volumes::provision::{
-    Provision, Scope, create_missing, place_replicas, survey,
-};
+use crate::operations::volumes::provision::{Provision, Scope, create_missing, survey};
 use crate::plan::executor::{refusal, refuse_if_cancelled};
 use crate::workflows::create::begun::BegunVolumes;
 use crate::workflows::create::entry::rehearse_guest;
@@ -141,6 +139,7 @@ impl GuestChanges {
 
     /// Makes the changes of an edit. If that fails, it removes the volumes that it has created for nothing.
     pub fn run_edit(mut self, client: &mut Client) -> Result<()> {
+        self.volumes.use_existing(client)?;
         let mut begun = BegunVolumes::default();
         let created = begun.create(client, std::mem::take(&mut self.volumes.new));
         let changed = created
@@ -184,7 +183,7 @@ impl GuestChanges {
         self.plan.keep_boot_images(&client.config().path)?;
         client.notes(self.volumes.effects.iter().map(|it| &it.text));
         client.notes(&self.volumes.notes);
-        place_replicas(client, &self.volumes.founding)?;
+        self.volumes.use_existing(client)?;
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let mut executor = Executor {
             client,

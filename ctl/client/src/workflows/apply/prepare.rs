@@ -31,9 +31,10 @@ use crate::operations::lock;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
-    Compared, Configured, Provision, Scope, UnboundGuests, create_missing, place_replicas,
-    refuse_unused_pools, survey,
+    Compared, Configured, Provision, Scope, UnboundGuests, create_missing, refuse_unused_pools,
+    survey,
 };
+use crate::operations::volumes::reclaimable::left_on;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::Effects;
 use crate::plan::loss::{Loss, LossKind};
@@ -236,7 +237,10 @@ impl<'a> Prepared<'a> {
                 Step::DeleteService { .. } => remove(LossKind::Service),
                 Step::Replace { guest, .. } if self.request.restart => stopped.push(guest),
                 Step::Revise { guest } if self.stops(guest, name) => stopped.push(guest),
-                Step::Dismiss { board } => stopped.extend(self.waiting_for(board)),
+                Step::Dismiss { board } => {
+                    losses.extend(left_on(&self.view, board, None));
+                    stopped.extend(self.waiting_for(board));
+                }
                 _ => {}
             }
         }
@@ -279,7 +283,7 @@ impl<'a> Prepared<'a> {
         }
         containers::templates::provide(client, &path, &self.plan.containers(), &self.volumes)?;
         template_copy::provide_all(client, &self.view, &self.volumes.templates)?;
-        place_replicas(client, &self.volumes.founding)?;
+        self.volumes.use_existing(client)?;
         // Volumes come first, because the steps start the guests that need them.
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let (request, edition) = (self.request, self.report.edition);

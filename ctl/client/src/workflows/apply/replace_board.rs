@@ -11,6 +11,7 @@ use super::step::Step;
 use super::types::{Applied, ApplyRequest};
 use crate::cluster::key_guard::server_guest;
 use crate::operations::lock;
+use crate::operations::volumes::reclaimable::left_on;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
 use crate::workflows::kept_config;
@@ -49,7 +50,12 @@ impl Request for ReplaceBoardRequest {
         );
         let removal = Step::Dismiss { board }.on(&self.board, step.clone());
         check_removed_boards(&view, &[removal])?;
-        let effects = Effects::step(step).losing_in(&view, Loss::paused_on(&view, board));
+        let mut effects = Effects::step(step).losing_in(&view, Loss::paused_on(&view, board));
+        // The old hardware is gone, and its disk with it, so there is nothing left to ask about.
+        let gone = left_on(&view, board, None).into_iter();
+        effects.steps.extend(
+            gone.map(|it| format!("the kept volume {} goes with the old hardware", it.subject)),
+        );
         Ok((effects, (view, board)))
     }
 
@@ -67,7 +73,8 @@ impl Request for ReplaceBoardRequest {
         let applied = client.reconnect().and_then(|()| {
             let request = ApplyRequest::default();
             let prepared = Prepared::new(client, &request, Some(board), &[], &[])?;
-            authorize(client, &approved.losses, &prepared.losses())?;
+            let approved = [&approved.losses[..], &left_on(&view, board, None)].concat();
+            authorize(client, &approved, &prepared.losses())?;
             for change in &prepared.report.changes {
                 client.step(format!("  {change}"));
             }

@@ -10,7 +10,9 @@ use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
 use crate::operations::snapshots::take::{Taken, change_catalogs, discard, take};
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::cleanup::clean_up;
-use crate::operations::volumes::disks::{Disk, disks, expected_boards, mib, no_disk};
+use crate::operations::volumes::disks::is_known_name;
+use crate::operations::volumes::disks::{Disk, disks, mib, no_disk};
+use crate::operations::volumes::identity::{NewCopies, record};
 use crate::operations::volumes::task::wire_name;
 use crate::workflows::apply::can_take_copy;
 use crate::{Client, Code, Result};
@@ -81,9 +83,9 @@ impl VolumeClones {
             disks
                 .iter()
                 .try_for_each(|it| it.1.check_creatable(name, 0))?;
-            if !expected_boards(&original.view.state, name.as_str()).is_empty() {
+            if is_known_name(&original.view.state, name.as_str()) {
                 return Err(Code::AlreadyExists.error(format!(
-                    "a guest has a volume {name} already: give the clone another name"
+                    "the cluster has a volume {name} already: give the clone another name"
                 )));
             }
         }
@@ -160,6 +162,7 @@ impl VolumeClones {
                     "volume {source} is not in that snapshot, so {name} is empty"
                 ));
             }
+            let copies = NewCopies::prepare(client, &original.view, (name, None), self.boards)?;
             for board in self.boards.iter() {
                 // A board without the snapshot gets an empty copy, which is resynced.
                 let origin = origin.clone().filter(|_| holders.has(board));
@@ -173,6 +176,7 @@ impl VolumeClones {
                 }));
                 let task = JobTask::Create {
                     name: wire_name(name),
+                    volume_id: copies.id,
                     mib: mib(info.bytes)?,
                     is_thin: true,
                     origin,
@@ -180,6 +184,12 @@ impl VolumeClones {
                 change_catalogs(client, &original.view, BoardSet::of(board), &task)?;
                 created.push((board, name.clone()));
             }
+            record(
+                client,
+                (name, copies.id),
+                self.boards,
+                holders & self.boards,
+            )?;
             match client.is_cancelled() {
                 true => Err(Code::Cancelled.error("cancelled: no clone was made")),
                 false => Ok(()),

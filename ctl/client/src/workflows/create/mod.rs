@@ -111,7 +111,7 @@ impl Request for CreateGuestRequest {
         let Prepared {
             view,
             files,
-            volumes,
+            mut volumes,
             notes,
             policy,
             delay_step,
@@ -127,10 +127,11 @@ impl Request for CreateGuestRequest {
             files.container().as_slice(),
             &volumes,
         )?;
-        client.notes(volumes.notes);
+        client.notes(&volumes.notes);
         client.notes(volumes.small.iter().map(Growth::advice));
         files.keep_boot_images(&client.config().path)?;
         // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
+        volumes.use_existing(client)?;
         create_missing(client, volumes.new)?;
         let starts = files.guest.starts && !self.stopped;
         let name = files.guest.name.as_str();

@@ -18,7 +18,8 @@ use crate::cluster::words::listed;
 use crate::operations::policy::{Policy, set};
 use crate::operations::replicas::{board_names, boards_of};
 use crate::operations::volumes::board_choice::{Candidate, rank};
-use crate::operations::volumes::disks::{Disk, disks, expected_boards, unused_name, volume_name};
+use crate::operations::volumes::disks::is_known_name;
+use crate::operations::volumes::disks::{Disk, disks, unused_name, volume_name};
 use crate::plan::executor::refusal;
 use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::create::entry::check_name;
@@ -207,7 +208,7 @@ impl Editor<'_> {
         let disks = disks(self.client, self.view, &[])?;
         let is_taken = |volume: &str| {
             let label = volume_name(volume);
-            !expected_boards(&self.view.state, volume).is_empty()
+            is_known_name(&self.view.state, volume)
                 || label.is_ok_and(|label| disks.iter().any(|it| it.1.volume(&label).is_some()))
         };
         let volume = disk.volume.clone();

@@ -10,8 +10,10 @@ use crate::operations::boards::drain::{removal_blockers, start_drain};
 use crate::operations::migrate::{MigrateRequest, plan_migrate};
 use crate::operations::replicas::{fallback, names_of};
 use crate::operations::volumes::copies::SecondCopy;
+use crate::operations::volumes::disks::disk;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::drop_replica::replica_loss;
+use crate::operations::volumes::reclaimable::left_on;
 use crate::operations::volumes::{CopiesRequest, MoveRequest, plan_copies, plan_move};
 use crate::plan::executor::{Effects, refusal};
 use crate::workflows::apply::can_take_copy;
@@ -78,6 +80,7 @@ impl Evacuation {
             }
             volumes.extend(fate.map(|it| (guest, it)));
         }
+        losses.extend(left_on(view, board, disk(client, view, board)?.as_ref()));
         let evacuation = Self {
             board,
             name,

@@ -1,6 +1,6 @@
 //! Who reaches the guest and the volume that hold the cluster's key.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::jobs::{ExportMode, JobRequest, JobTask, Origin};
 use cluster_proto::state::types::{Draft, Operation, VolumeKind, Wanted};
@@ -83,6 +83,7 @@ fn assert_volume_cannot_be_copied(rig: &Rig, client: &mut Client, code: Code) {
     };
     let clone = JobTask::Create {
         name: "copy".try_into().unwrap(),
+        volume_id: VolumeId::from_random(1),
         mib: 1,
         is_thin: true,
         origin: Some(origin.clone()),

@@ -20,6 +20,9 @@ fn provide_volumes(rig: &Rig) {
     let state = Box::new(rig.fake.cluster.lock().state().clone());
     for volume in state.volumes().filter(|it| it.name.starts_with("web-")) {
         rig.put(volume.board.at(), &volume.name, "base", 1);
+        rig.disk(volume.board.at(), |it| {
+            it.volumes.get_mut(volume.name.as_str()).unwrap().id = volume.id
+        });
     }
     rig.fake.cluster.sleep(std::time::Duration::from_secs(3));
 }

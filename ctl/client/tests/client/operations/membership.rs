@@ -357,3 +357,33 @@ fn new_board_gets_the_gateway_that_leads_to_the_time_server() {
     let beta = "address = \"10.7.0.2/24\"\ngateway = \"10.7.0.254\"";
     assert!(text.contains(beta), "{text}");
 }
+
+#[test]
+fn removing_a_board_names_the_kept_and_foreign_volumes_that_leave_with_it() {
+    let home = Home::new();
+    let client = &mut home.rig.connect();
+    home.add(client, BETA).unwrap();
+    let client = &mut home.rig.connect();
+    for (name, boards) in [("alone", &["beta"][..]), ("both", &["alpha", "beta"])] {
+        let request = request!("name": name, "bytes": MIB, "boards": boards);
+        let plan = hearth_client::volumes::plan_create(client, request).unwrap();
+        plan.execute(client).unwrap();
+    }
+    home.rig.boards(|it| it.put(BETA, "stray", b"mine", 1));
+    let plan = plan_remove_board(client, request!("name": "beta"), &home).unwrap();
+    let losses = plan.preview().destroys.concat();
+    let is_named = |name| losses.contains(&format!("volume {name} (1 MiB) leaves"));
+    assert_eq!(
+        ["alone", "both", "stray"].map(is_named),
+        [true, false, true],
+        "{losses}"
+    );
+    plan.execute(client).unwrap();
+    let state = home.rig.client().view().unwrap().state;
+    let kept = Vec::from_iter(
+        state
+            .kept_volumes()
+            .map(|it| (it.name.as_str(), it.boards.len())),
+    );
+    assert_eq!(kept, [("both", 1)]);
+}

@@ -17,6 +17,7 @@ mod founding;
 mod grant;
 mod guest_agent;
 mod guests;
+mod identity;
 mod init_port;
 mod kept_config;
 mod key_guard;

@@ -5,8 +5,10 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
-use hearth_client::volumes::{plan_copies, plan_create, plan_move};
+use hearth_client::volumes::{plan_copies, plan_move};
 use hearth_client::{Client, Code, Plan as _, status};
+use storage::Kind;
+use storage::dataset_info::{Metadata, Role};
 use test_boards::Io;
 
 use super::real_boards::{RealBoards, blank_disk};
@@ -39,12 +41,15 @@ fn troubles(client: &mut Client) -> String {
 
 #[test]
 fn a_lost_copy_is_rebuilt_over_an_empty_leftover() {
-    let (rig, mut client) = start();
-    let request = request!("name": "data", "bytes": MIB, "boards": ["gamma"]);
-    plan_create(&mut client, request)
-        .unwrap()
-        .execute(&mut client)
-        .unwrap();
+    let (rig, _) = start();
+    rig.boards(|it| {
+        let id = it.state(|state| state.volumes().next().unwrap().id);
+        let metadata = Metadata::NEW.of_volume(id.0);
+        let leftover = Role::Volume("data").properties(Kind::Reserved, 256, &metadata);
+        it.edit(GAMMA, move |pool| {
+            pool.create(leftover.clone(), None).map(drop)
+        });
+    });
     rig.boards(|it| {
         it.turn_off(BETA);
         it.sleep(REBUILD);

@@ -3,14 +3,17 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 
+use cluster_proto::agent::Reconciled;
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::Addressee;
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
 use cluster_proto::encryption::Keyring;
-use cluster_proto::ids::{Micros, Span};
+use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
+use hearth_pack::FullClusterState;
+use kernel::volumes::Differences;
 use kernel::volumes::{Effect, JobHost, PoolJobs, PoolRunner, ToolLink, Transfers, VolumeUser};
 use storage::label::PoolLabel;
 use storage::requests::{Client, Command, OnFailure, Requests};
@@ -243,6 +246,23 @@ impl DiskJobs for Board {
                 (tool, Addressee::Nobody),
                 &[Some(FrameKey::new(KEY, NAME))],
             )
+        })
+    }
+
+    fn reconcile(&self, state: &FullClusterState, board: BoardId) -> Reconciled {
+        self.state().call(|_, jobs, _| {
+            let found = Differences::find(
+                (jobs.host.queue().pool(), jobs.jobs),
+                (state, board),
+                &|_| false,
+            );
+            for task in found.tasks {
+                jobs.run(&JobRequest {
+                    id: hearth_pack::secret::random_number().unwrap(),
+                    task,
+                });
+            }
+            found.outcome
         })
     }
 

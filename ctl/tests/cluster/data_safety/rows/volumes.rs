@@ -66,6 +66,16 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
+        title: "a foreign volume is adopted",
+        covers: "volume adopt",
+        steps: &[
+            Put("alpha", "old", "one"),
+            Run("volume adopt old", "adopted volume old"),
+            Refused("volume adopt old", 3, "has a foreign volume old"),
+        ],
+        changes: &["alpha/old: 'one', 4 MiB"],
+    },
+    Row {
         title: "an image is imported",
         covers: "volume import",
         steps: &[

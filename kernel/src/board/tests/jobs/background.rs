@@ -158,6 +158,7 @@ fn resync(guest: usize, load: Load, slowness: [u64; 2], turns: u64) {
     (0..2).for_each(|board| site.set_slowness(board, slowness[board]));
     site.keep_busy(guest, load, 1);
     let (db, to) = (GuestId(0), BoardId(1));
+    site.tool.lab.adopt(1, "a");
     site.tool
         .lab
         .execute(Operation::Replicate { guest: db, to });

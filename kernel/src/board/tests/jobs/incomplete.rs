@@ -1,5 +1,6 @@
 //! Jobs on a replica whose resync has not finished.
 
+use cluster_proto::ids::VolumeId;
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::jobs::{ExportMode, JobError, JobTask, Origin, ReplicaRank};
 
@@ -28,6 +29,7 @@ fn resyncing() -> Tool {
 fn clone_of(origin: Origin) -> JobTask {
     JobTask::Create {
         name: name("b"),
+        volume_id: VolumeId::from_random(1),
         mib: 0,
         is_thin: true,
         origin: Some(origin),
@@ -39,6 +41,7 @@ fn no_job_passes_on_the_contents_of_an_incomplete_replica() {
     let mut tool = resyncing();
     let create = JobTask::CreateReplica {
         name: name("new"),
+        volume_id: VolumeId::from_random(1),
         mib: 1,
         is_thin: true,
         origin: None,
@@ -82,6 +85,7 @@ fn an_import_over_an_incomplete_replica_has_only_the_streams_bytes() {
     let mut tool = resyncing();
     let over = |cluster| JobTask::ImportOver {
         name: name("b"),
+        volume_id: VolumeId::from_random(1),
         mib: 2,
         is_thin: true,
         base: volume("a"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use cluster_proto::ids::VolumeId;
 use cluster_proto::service::jobs::{
     ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ReplicaRank, ResumePoint,
 };
@@ -116,6 +117,7 @@ fn a_clone_outlives_its_template() {
     assert_eq!(tool.finish(&again), Err(JobError::Exists));
     let clone = |is_thin| JobTask::Create {
         name: name("os"),
+        volume_id: VolumeId::from_random(1),
         mib: 320 << 10,
         is_thin,
         origin: Some(Origin::Template { name: name("os") }),
@@ -187,6 +189,7 @@ fn an_import_over_a_base_has_only_the_streams_bytes_and_shares_equal_chunks() {
     let over = |to: &'static str, mib| {
         move |cluster| JobTask::ImportOver {
             name: name(to),
+            volume_id: VolumeId::from_random(1),
             mib,
             is_thin: true,
             base: volume("a"),
@@ -220,6 +223,7 @@ fn a_patch_changes_only_what_its_stream_names_and_is_continued_only_by_itself() 
     let patch = |id, snapshot: Option<u64>| {
         move |cluster| JobTask::Patch {
             name: name("b"),
+            volume_id: VolumeId::from_random(1),
             mib: 2,
             volume: name("a"),
             base: 1,

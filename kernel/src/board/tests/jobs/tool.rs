@@ -4,7 +4,7 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Addressee, StreamKey, StreamSecret};
 use cluster_proto::bulk::{Chunk, MAX_RING, Receiver, ReceiverStatus, Sender};
 use cluster_proto::client::Reply;
-use cluster_proto::ids::{BoardId, Era};
+use cluster_proto::ids::{BoardId, Era, VolumeId};
 use cluster_proto::manifest::Guest;
 use cluster_proto::node::FrameKey;
 use cluster_proto::replication::block_version::BlockVersion;
@@ -27,7 +27,10 @@ use crate::volumes::Volumes;
 
 /// How long anything may take, in virtual milliseconds.
 pub const TIMEOUT_MS: u32 = 10_000;
-pub const VOLUME: ImportTarget = ImportTarget::Volume { is_thin: false };
+pub const VOLUME: ImportTarget = ImportTarget::Volume {
+    volume_id: VolumeId::from_random(1),
+    is_thin: false,
+};
 pub const START: Record = Record::Resume {
     point: ResumePoint {
         offset: 0,
@@ -61,6 +64,7 @@ pub fn new_snapshot(id: u64) -> NewSnapshot {
 pub fn create(volume: &str, mib: u32) -> JobTask {
     JobTask::Create {
         name: name(volume),
+        volume_id: VolumeId::from_random(1),
         mib,
         is_thin: false,
         origin: None,

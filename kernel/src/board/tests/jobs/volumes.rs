@@ -1,6 +1,6 @@
 //! The jobs that create, copy, exchange and remove whole volumes.
 
-use cluster_proto::ids::MigrationId;
+use cluster_proto::ids::{MigrationId, VolumeId};
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use storage::Kind;
 
@@ -13,6 +13,7 @@ use crate::testing::package::{disk_guest, local};
 fn copy(from: &str, to: &str) -> JobTask {
     JobTask::Create {
         name: name(to),
+        volume_id: VolumeId::from_random(1),
         mib: 0,
         is_thin: true,
         origin: Some(volume(from)),

@@ -2,6 +2,7 @@
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::Addressee;
+use cluster_proto::ids::VolumeId;
 use cluster_proto::limits::DISK_STALL;
 use cluster_proto::service::alerts::Kind as AlertKind;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobTask};
@@ -451,6 +452,7 @@ fn a_hung_disk_fails_a_volume_job_and_an_upgrade() {
         id: 1,
         task: JobTask::Create {
             name: "new".try_into().unwrap(),
+            volume_id: VolumeId::from_random(1),
             mib: 1,
             is_thin: false,
             origin: None,

@@ -407,6 +407,7 @@ fn a_board_that_was_off_through_many_restarts_and_a_rollback_keeps_nothing() {
 fn a_third_board_that_was_off_through_many_failovers_keeps_nothing() {
     let mut lab = Lab::of_five();
     let boards = BoardSet(0b111);
+    lab.cluster.adopt(2, "data");
     lab.cluster
         .execute(Operation::Relocate { guest: DB, boards });
     lab.cluster.run_until("all are in sync", |it| {

@@ -134,21 +134,24 @@ impl<'a> Import<'a> {
     fn job(&self, client: &Client, board: BoardId) -> Result<BoardJob> {
         let (name, mib, target) = (wire_name(self.name), self.mib, self.target);
         let cluster = client.key().cluster;
-        let task = match &self.mode {
-            ImportMode::Whole => JobTask::Import {
+        let task = match (&self.mode, target) {
+            (ImportMode::Over(base), ImportTarget::Volume { volume_id, is_thin }) => {
+                JobTask::ImportOver {
+                    name,
+                    volume_id,
+                    mib,
+                    is_thin,
+                    base: base.clone(),
+                    cluster,
+                }
+            }
+            (ImportMode::Whole | ImportMode::Over(_), _) => JobTask::Import {
                 name,
                 mib,
                 target,
                 cluster,
             },
-            ImportMode::Over(base) => JobTask::ImportOver {
-                name,
-                mib,
-                is_thin: target != ImportTarget::Volume { is_thin: false },
-                base: base.clone(),
-                cluster,
-            },
-            ImportMode::Repair(origin, chunk, version) => JobTask::Repair {
+            (ImportMode::Repair(origin, chunk, version), _) => JobTask::Repair {
                 origin: origin.clone(),
                 chunk: *chunk,
                 version: *version,

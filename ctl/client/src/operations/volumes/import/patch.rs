@@ -2,7 +2,7 @@
 //!
 //! The board keeps an unfinished patch for a day, whatever has interrupted it. One with the same ID continues it.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, VolumeId};
 use cluster_proto::service::jobs::{JobTask, NewSnapshot, ResumePoint};
 use cluster_proto::service::volume_stream::{CHUNK, Record};
 use storage::VolumeName;
@@ -51,6 +51,8 @@ pub trait Changes {
 pub struct Patch<'a> {
     /// The name of the new volume.
     pub name: &'a VolumeName,
+    /// Its ID, unless it becomes a snapshot.
+    pub volume_id: VolumeId,
     /// Its size in MiB.
     pub mib: u32,
     /// The volume whose snapshot it starts from.
@@ -103,6 +105,7 @@ impl Patch<'_> {
     fn job(&self, client: &Client, board: BoardId) -> Result<BoardJob> {
         let task = JobTask::Patch {
             name: wire_name(self.name),
+            volume_id: self.volume_id,
             mib: self.mib,
             volume: wire_name(self.volume),
             base: self.base,

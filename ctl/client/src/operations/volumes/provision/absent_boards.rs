@@ -13,6 +13,7 @@ use crate::cluster::submit::{redefine, submit};
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, names_in, undecided};
 use crate::operations::volumes::disks::disks;
+use crate::operations::volumes::inventory::{VolumeInfo, VolumeRole};
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Error, Result};
 
@@ -53,7 +54,7 @@ impl Survey<'_> {
         }
         if self.holders(boards, &volume.name).is_empty() {
             let later = board_names(self.view, silent);
-            let text = format!("{later} gets it later, in place of any unused volume of that name");
+            let text = format!("{later} gets it later");
             self.effect(&volume.name, None, &text);
         }
         Ok(boards - silent)
@@ -141,9 +142,12 @@ fn boards_with(
         names_in(definition),
         disks(client, view, &Vec::from_iter(boards.iter()))?,
     );
-    let complete = disks
-        .iter()
-        .filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
+    let is_known = |it: &VolumeInfo| it.role != VolumeRole::Foreign;
+    let complete = disks.iter().filter(|it| {
+        names
+            .iter()
+            .all(|name| it.1.volume(name).is_some_and(is_known))
+    });
     Ok(complete.map(|it| it.0).collect())
 }
 

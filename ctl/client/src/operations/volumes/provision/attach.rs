@@ -31,6 +31,7 @@ impl<'a> Survey<'a> {
             return self.hand_over(volume, former, boards);
         }
         self.refuse_shared(volume, boards)?;
+        self.refuse_unreachable_kept(volume)?;
         self.refuse_orphans(volume, boards)?;
         let holders = self.holders(boards, name);
         if holders.is_empty() {
@@ -65,6 +66,26 @@ impl<'a> Survey<'a> {
                 ),
             ));
         }
+        self.require_identical(volume, holders)?;
+        self.note_provided(name.as_str(), holders, holders);
+        let instead = match volume.origin() {
+            Some(Origin::Template(_)) => ", not a new one from its template",
+            Some(Origin::Zeros) => ", not an empty one",
+            Some(_) => ", not a new one from its image",
+            None => "",
+        };
+        let text = format!("guest {guest} gets the existing volume ({existing}){instead}");
+        self.effect(name, volume.id, &text);
+        Ok(boards)
+    }
+
+    /// Refuses to give a guest the datasets of `holders` as one volume, unless they hold the same bytes.
+    pub(super) fn require_identical(
+        &mut self,
+        volume: &Configured,
+        holders: BoardSet,
+    ) -> Result<()> {
+        let (name, guest) = (&volume.name, &volume.guest);
         if holders.len() > 1 && !self.are_identical(holders, name)? {
             return Err(refusal(
                 Code::Conflict,
@@ -77,16 +98,7 @@ impl<'a> Survey<'a> {
                 ),
             ));
         }
-        self.note_provided(name.as_str(), holders, holders);
-        let instead = match volume.origin() {
-            Some(Origin::Template(_)) => ", not a new one from its template",
-            Some(Origin::Zeros) => ", not an empty one",
-            Some(_) => ", not a new one from its image",
-            None => "",
-        };
-        let text = format!("guest {guest} gets the existing volume ({existing}){instead}");
-        self.effect(name, volume.id, &text);
-        Ok(boards)
+        Ok(())
     }
 
     /// A further volume goes where the guest's others are, which may have moved since it was created.
@@ -182,13 +194,13 @@ impl<'a> Survey<'a> {
     pub(super) fn refuse_orphans(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
         let name = &volume.name;
         // A container's former image holds no data, and stays behind when its guest moves.
-        if volume.is_container && hearth_pack::container::is_image_volume(name.as_str()) {
+        if volume.is_container_image() {
             return Ok(());
         }
         let pending = self.pending_copies(volume);
         let keeps_pending_copy = !self.holders(boards & pending, name).is_empty();
         for (board, disk) in self.disks.iter().filter(|it| !boards.has(it.0)) {
-            let Some(found) = disk.volume(name) else {
+            let Some(found) = disk.any_volume(name) else {
                 continue;
             };
             // The guest's copies have moved since, and it has never written to a volume that it has yet to get.

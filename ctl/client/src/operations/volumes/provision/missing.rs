@@ -1,23 +1,28 @@
 //! Carries out a survey: places and creates the volumes that are missing, and grows those that are too small.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, VolumeId};
 use cluster_proto::service::jobs::JobTask;
+use cluster_proto::state::types::DetachedVolume;
 use cluster_proto::state::types::Operation;
 use hearth_pack::container::is_clone_of;
 use hearth_pack::{ImageSource, Size, boot};
 use storage::VolumeName;
 
+use super::types::Provision;
 use super::types::volume_of;
 use crate::cluster::submit::submit;
 use crate::operations::replicas::board_names;
+use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::create::{
     Contents, VolumeSpec, create_volume, retry_waiting_guests,
 };
 use crate::operations::volumes::disks::{VolumeCopy, VolumeInfo, disk, mib};
 use crate::operations::volumes::grow::grow_online;
-use crate::operations::volumes::task::{removal, run_task, run_when_released, wire_name};
+use crate::operations::volumes::identity::{adopt, adopt_as_new, delete_kept};
+use crate::operations::volumes::task::{run_when_released, wire_name};
 use crate::operations::volumes::template_copy;
 use crate::operations::volumes::temporary::{fill_temporary, to_temporary};
 use crate::{Client, ClusterView, Code, Result, Wait};
@@ -46,6 +51,10 @@ pub struct Missing {
     pub(super) bytes: u64,
     pub(super) is_thin: bool,
     pub(super) origin: Origin,
+    /// A board that has the volume already.
+    pub(super) holder: Option<BoardId>,
+    /// It is a container's image, and takes the place of any kept volume of its name.
+    pub(super) is_image: bool,
     /// What to tell the operator when it is created.
     pub(super) note: Option<String>,
 }
@@ -95,7 +104,10 @@ impl Missing {
 pub struct Overwritten {
     pub(super) name: VolumeName,
     pub(super) board: BoardId,
-    /// The size and kind of the guest's volume.
+    /// The ID of the unused volume.
+    pub(super) replaced: VolumeId,
+    /// The ID, size and kind of the guest's volume.
+    pub(super) id: VolumeId,
     pub(super) bytes: u64,
     pub(super) is_thin: bool,
 }
@@ -106,6 +118,8 @@ pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Resu
     for Overwritten {
         name,
         board,
+        replaced,
+        id,
         bytes,
         is_thin,
     } in volumes
@@ -113,12 +127,14 @@ pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Resu
         let view = client.view()?;
         let found = disk(client, &view, *board)?;
         // An earlier part of the same command may have replaced it already.
-        if !found.is_some_and(|it| it.volume(name).is_some_and(has_unused_data)) {
+        let is_unchanged = |it: &VolumeInfo| !it.used && it.id == *replaced;
+        if !found.is_some_and(|it| it.any_volume(name).is_some_and(is_unchanged)) {
             continue;
         }
-        run_task(client, &view, &[*board], removal(name))?;
+        remove_when_released(client, &view, name, *board)?;
         let spec = VolumeSpec {
             name: name.clone(),
+            id: Some(*id),
             bytes: *bytes,
             is_thin: *is_thin,
             contents: Contents::Replica,
@@ -126,10 +142,6 @@ pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Resu
         create_volume(client, spec, &[*board])?;
     }
     Ok(())
-}
-
-pub(super) fn has_unused_data(volume: &VolumeInfo) -> bool {
-    !volume.used && volume.used_bytes > 0
 }
 
 /// The boards for replicas that their guest has not used yet.
@@ -151,17 +163,27 @@ impl Placement {
     }
 }
 
-/// Records the placements in the cluster state.
-pub fn place_replicas(client: &mut Client, placements: &[Placement]) -> Result<()> {
-    if placements.is_empty() {
-        return Ok(());
+impl Provision {
+    /// Records the placements, and adopts the volumes that guests get. This comes before any volume is created.
+    pub fn use_existing(&mut self, client: &mut Client) -> Result<()> {
+        for (name, boards) in take(&mut self.separated) {
+            adopt_as_new(client, &name, boards)?;
+        }
+        let (placements, adopted) = (take(&mut self.founding), take(&mut self.adopted));
+        if placements.is_empty() && adopted.is_empty() {
+            return Ok(());
+        }
+        for &Placement { guest, boards, .. } in &placements {
+            submit(client, Operation::PlaceReplicas { guest, boards })?;
+        }
+        for (name, boards) in &adopted {
+            adopt(client, name, *boards)?;
+        }
+        retry_waiting_guests(client, |volume| {
+            placements.iter().any(|it| it.guest == volume.guest)
+                || adopted.iter().any(|it| volume.name == it.0.as_str())
+        })
     }
-    for &Placement { guest, boards, .. } in placements {
-        submit(client, Operation::PlaceReplicas { guest, boards })?;
-    }
-    retry_waiting_guests(client, |volume| {
-        placements.iter().any(|it| it.guest == volume.guest)
-    })
 }
 
 /// Creates the volumes of a survey that has just been made, one after another.
@@ -184,6 +206,8 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         bytes,
         is_thin,
         origin,
+        holder,
+        is_image,
         note,
     } in volumes
     {
@@ -193,6 +217,15 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             );
         }
         client.notes(note);
+        // Its copy on a board that is away would be in the way when that returns.
+        let is_replaced =
+            |it: &&DetachedVolume| is_image && holder.is_none() && it.name == name.as_str();
+        for kept in view.state.kept_volumes().filter(is_replaced) {
+            let away = BoardSet::from_iter(kept.boards.iter().filter(|it| !view.answers(*it)));
+            if !away.is_empty() {
+                delete_kept(client, kept, away)?;
+            }
+        }
         // Another check would read the cluster state and the disks, which takes far longer than creating these.
         let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
         // A board that is to have a replica also creates it by itself, and may be first.
@@ -210,9 +243,11 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             Origin::Owner => Contents::Replica,
             Origin::Zeros => Contents::Zeros,
         };
+        let id = holder.and_then(|it| view.state.volume_on(name.as_str(), BoardSet::of(it)));
         let (spec, boards) = (
             VolumeSpec {
                 name,
+                id,
                 bytes,
                 is_thin,
                 contents,

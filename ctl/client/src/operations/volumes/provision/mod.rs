@@ -1,15 +1,16 @@
 //! Works out what it takes to give guests their configured volumes.
 //!
-//! A volume is a name on one board's disk. The same name on another board may be a replica, another guest's volume or
-//! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
+//! Guests on different boards may use one name for different volumes, so every decision is made for one guest and its
+//! boards. [`types`] has the input and the result of
 //! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
 //! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] creates and grows volumes.
 //! [`space`] checks that they fit, [`other_disks`] looks for them on disks that their boards do not use, and
-//! [`absent_boards`] does without a board.
+//! [`absent_boards`] does without a board. [`existing`] deals with kept and foreign volumes.
 
 mod absent_boards;
 mod attach;
 mod boot;
+mod existing;
 mod missing;
 mod other_disks;
 mod placement;
@@ -26,9 +27,7 @@ use survey::Survey;
 use types::volume_of;
 
 pub use absent_boards::{provided_boards, record_provided};
-pub use missing::{
-    Growth, Missing, create_missing, grow_to_size, place_replicas, replace_overwritten,
-};
+pub use missing::{Growth, Missing, create_missing, grow_to_size, replace_overwritten};
 pub use other_disks::refuse_unused_pools;
 pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope, UnboundGuests};
 
@@ -52,11 +51,13 @@ pub fn survey(
         view,
         configured,
         scope,
+        namesakes: Vec::new(),
         found: Provision {
             compared: compared.to_vec(),
             ..Provision::unchanged(&view.state)
         },
     };
+    survey.set_aside_namesakes();
     for volume in configured {
         let present = (volume.id).and_then(|id| volume_of(&view.state, id, &volume.name));
         let boards = match present {
@@ -72,6 +73,7 @@ pub fn survey(
             }
         };
         let boards = survey.without_absent(volume, boards, present.is_some())?;
+        survey.plan_adoption(volume, boards, present)?;
         survey.complete(volume, boards, present)?;
         survey.check_size(volume, boards, present)?;
     }

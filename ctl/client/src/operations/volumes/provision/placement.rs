@@ -141,7 +141,7 @@ impl<'a> Survey<'a> {
     fn are_copies(&mut self, boards: BoardSet, name: &VolumeName) -> Result<bool> {
         let copies: Vec<_> = boards
             .iter()
-            .filter_map(|it| self.disk(it)?.volume(name))
+            .filter_map(|it| self.copy_on(it, name))
             .collect();
         if copies.len() < boards.len()
             || copies

@@ -22,7 +22,7 @@ impl Survey<'_> {
         holder: Option<BoardId>,
     ) -> Result<Missing> {
         let name = &volume.name;
-        let existing = holder.and_then(|it| self.disk(it)?.volume(name));
+        let existing = holder.and_then(|it| self.copy_on(it, name));
         let disks = || boards.iter().filter_map(|it| self.disk(it));
         let bytes = match &origin {
             Origin::Template(template) => template_copy::check_before_pull(
@@ -57,6 +57,8 @@ impl Survey<'_> {
             Size(bytes), disk.board, Size(disk.free_bytes)));
         Ok(Missing {
             note,
+            holder,
+            is_image: volume.is_container_image(),
             name: name.clone(),
             boards,
             bytes,

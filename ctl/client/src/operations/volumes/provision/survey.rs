@@ -5,7 +5,7 @@ use cluster_proto::state::types::{Manager, Volume, VolumeKind};
 use hearth_pack::{ImageSource, Size, VolumeOrigin};
 use storage::VolumeName;
 
-use super::missing::{Missing, Origin, Overwritten, has_unused_data};
+use super::missing::{Missing, Origin, Overwritten};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::cluster::words::listed;
 use crate::operations::guests::past_runs::may_have_run;
@@ -22,6 +22,8 @@ pub(super) struct Survey<'a> {
     pub disks: Vec<(BoardId, Disk)>,
     pub configured: &'a [Configured],
     pub scope: Scope,
+    /// The datasets that were set aside from `disks`, by name.
+    pub namesakes: Vec<(VolumeName, BoardSet)>,
     pub found: Provision,
 }
 
@@ -31,8 +33,8 @@ impl Survey<'_> {
         Some(self.copy_on(board, name)?.bytes)
     }
 
-    fn copy_on(&self, board: BoardId, name: &VolumeName) -> Option<&VolumeInfo> {
-        self.disk(board)?.volume(name)
+    pub fn copy_on(&self, board: BoardId, name: &VolumeName) -> Option<&VolumeInfo> {
+        self.disk(board)?.any_volume(name)
     }
 
     pub fn disk(&self, board: BoardId) -> Option<&Disk> {
@@ -165,7 +167,7 @@ impl Survey<'_> {
     }
 
     /// The volume on `board` that has to be removed before it becomes a copy of that on `source`. A resync deals with a
-    /// former copy of the same volume, and with one that a guest has yet to give up.
+    /// former copy of the same volume.
     fn overwritten(
         &self,
         name: &VolumeName,
@@ -173,8 +175,11 @@ impl Survey<'_> {
         source: BoardId,
     ) -> Option<Overwritten> {
         let (existing, original) = (self.copy_on(board, name)?, self.copy_on(source, name)?);
-        let may_be_former_copy = existing.replica != 0 && original.replica != 0;
-        (has_unused_data(existing) && !may_be_former_copy).then(|| Overwritten {
+        let is_former_copy =
+            existing.id == original.id && (existing.replica != 0 || existing.used_bytes == 0);
+        (!existing.used && !is_former_copy).then(|| Overwritten {
+            replaced: existing.id,
+            id: original.id,
             name: name.clone(),
             board,
             bytes: original.bytes,
@@ -292,11 +297,7 @@ impl Survey<'_> {
         let Some(origin) = origin else { return Ok(()) };
         if !silent.is_empty() {
             // That board may have the volume, with all that was ever written to it.
-            self.found.notes.push(format!(
-                "volume {name}: {} does not answer, or has no disk with volumes; `hearth \
-                 apply` looks again",
-                board_names(self.view, silent)
-            ));
+            self.note_silent(name, silent);
             return Ok(());
         }
         // Guests that only read a volume may share it.
@@ -304,6 +305,7 @@ impl Survey<'_> {
         if missing.is_empty() || self.found.new.iter().any(is_planned) {
             return Ok(());
         }
+        self.refuse_namesakes(name, missing)?;
         match self.check_missing(volume, missing, origin, holder) {
             Ok(new) => {
                 self.found.new.push(new);
@@ -320,6 +322,17 @@ impl Survey<'_> {
             Err(error) => return Err(refusal(error.code, error)),
         }
         Ok(())
+    }
+
+    /// Notes that a volume has to wait for boards whose disks are unknown.
+    pub fn note_silent(&mut self, name: &VolumeName, silent: BoardSet) {
+        let note = format!(
+            "volume {name}: {} does not answer, or has no disk with volumes; `hearth apply` looks again",
+            board_names(self.view, silent)
+        );
+        if !self.found.notes.contains(&note) {
+            self.found.notes.push(note);
+        }
     }
 
     fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {

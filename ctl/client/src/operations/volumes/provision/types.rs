@@ -91,6 +91,11 @@ impl Configured {
         self.is_container && self.source.size.is_some()
     }
 
+    /// True for a container's image, which holds no data.
+    pub(super) fn is_container_image(&self) -> bool {
+        self.is_container && hearth_pack::container::is_image_volume(self.name())
+    }
+
     /// What the volume is first made of, if the configuration says so.
     pub(super) fn origin(&self) -> Option<Origin> {
         match &self.source.origin {
@@ -159,6 +164,10 @@ pub struct Provision {
     pub placements: BTreeMap<String, ChosenBoards>,
     /// The guests from the boot package whose replicas get other boards than the cluster chose.
     pub founding: Vec<Placement>,
+    /// The datasets that guests get, and that the cluster does not know as one volume yet.
+    pub adopted: Vec<(VolumeName, BoardSet)>,
+    /// The copies of kept volumes that become volumes of their own.
+    pub separated: Vec<(VolumeName, BoardSet)>,
     /// Volumes that are smaller than their `size`.
     pub small: Vec<Growth>,
     /// What the change does to data that exist.

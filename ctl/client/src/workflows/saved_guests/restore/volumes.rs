@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::jobs::ImportTarget;
 use cluster_proto::state::types::Operation;
@@ -18,6 +18,7 @@ use crate::operations::replicas::{names_of, verdict_text};
 use crate::operations::snapshots::copies::own_volumes;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{CopyState, copy_state, disk, mib, no_disk};
+use crate::operations::volumes::identity::{NewCopies, adopt};
 use crate::operations::volumes::import::Import;
 use crate::operations::volumes::import::summarize;
 use crate::operations::volumes::task::{exchange, run_when_released};
@@ -205,7 +206,9 @@ impl VolumeRestore {
             let name = current.map_or(&volume.name, |it| &it.staged_as);
             let mut image = DiskImage::within(path, volume.stored.from, volume.stored.bytes)?;
             created.push(name.clone());
+            let copies = NewCopies::prepare(client, view, (name, None), BoardSet::of(board))?;
             let target = ImportTarget::Volume {
+                volume_id: copies.id,
                 is_thin: volume.is_thin,
             };
             Import::whole(name, mib(volume.bytes)?, target, &mut image).run(client, view, &[board])
@@ -217,7 +220,10 @@ impl VolumeRestore {
         filled
             .and_then(choose_copy)
             .inspect_err(|_| clean_up(client, view, &created, board))?;
-        self.exchange_all(client, view)
+        self.exchange_all(client, view)?;
+        let mut kept = self.replaced().map(|it| &it.1.kept_as);
+        client
+            .uncancellable(|client| kept.try_for_each(|it| adopt(client, it, BoardSet::of(board))))
     }
 
     /// Puts the restored volumes in place. A cancellation takes effect afterwards, or it would leave old and new mixed.
@@ -263,15 +269,13 @@ fn check_current_data(
     let Some(set) = view.state.replicas(guest).filter(|it| !it.forced) else {
         return Ok(());
     };
-    let names = names_of(&view.state, guest);
-    let names: Vec<_> = names.iter().map(VolumeName::to_string).collect();
-    let own = copy_state(client, view, board, &names)?;
+    let own = copy_state(client, view, board, guest)?;
     let mut counts = set
         .on(board)
         .is_none_or(|it| own == CopyState::Replica(it.name));
     let others = set.boards.without(board).iter();
     for other in others.filter(|_| set.in_sync.is_empty()) {
-        counts &= match copy_state(client, view, other, &names)? {
+        counts &= match copy_state(client, view, other, guest)? {
             CopyState::Missing => true,
             CopyState::New => own != CopyState::Missing,
             CopyState::Unknown | CopyState::Replica(_) => false,

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, VolumeId};
 use cluster_proto::service::jobs::{JobTask, NewSnapshot};
 use cluster_proto::service::volume_stream::{CHUNK, is_zero};
 use cluster_proto::state::types::Operation;
@@ -237,6 +237,7 @@ impl PoolVolume {
         let bytes = self.present_bytes.max(self.stored.bytes);
         let patch = Patch {
             name: &self.staged_as,
+            volume_id: VolumeId::NONE,
             mib: mib(bytes)?,
             volume: &self.name,
             base,

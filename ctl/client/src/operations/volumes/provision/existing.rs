@@ -1,0 +1,143 @@
+//! The survey's part for datasets that the cluster does not know as copies of the volume that a guest is to have.
+
+use cluster_proto::ids::BoardSet;
+use cluster_proto::state::types::{Volume, VolumeKind};
+use storage::VolumeName;
+
+use super::survey::Survey;
+use super::types::Configured;
+use crate::operations::guests::past_runs::may_have_run;
+use crate::operations::replicas::board_names;
+use crate::operations::volumes::disks::name_list;
+use crate::operations::volumes::inventory::{VolumeInfo, VolumeRole};
+use crate::plan::executor::refusal;
+use crate::{Code, Result};
+
+impl Survey<'_> {
+    /// Takes the datasets that only have the name of a guest's volume off the disks, so that none passes for a copy.
+    ///
+    /// A guest that has never run may get them if it has no copy yet or comes from the boot package, like any guest
+    /// whose table names an existing volume. That is how a cluster that is founded again finds its volumes.
+    pub(super) fn set_aside_namesakes(&mut self) {
+        let state = &self.view.state;
+        for volume in state.all_volumes().filter(|it| it.is_stored()) {
+            let Some(name) = VolumeName::new(&volume.name) else {
+                continue;
+            };
+            let holders = self.holders(state.boards_of(volume), &name);
+            let is_other = |board: &_| {
+                self.copy_on(*board, &name)
+                    .is_some_and(|it| it.id != volume.id)
+            };
+            let others: BoardSet = holders.iter().filter(is_other).collect();
+            let is_present = state.volumes_of(volume.guest).any(|it| it.id == volume.id);
+            if (others == holders || volume.id.is_inherited())
+                && is_present
+                && !may_have_run(state, volume.guest)
+            {
+                continue;
+            }
+            for (_, disk) in self.disks.iter_mut().filter(|it| others.has(it.0)) {
+                disk.volumes.retain(|it| it.name != name.as_str());
+                self.found.notes.push(format!(
+                    "{0} has a foreign volume {name}, which is in the way of that of guest {1}. `hearth volume adopt \
+                     {name}` gives it to a guest that has no other, and `hearth volume remove {name} --board {0}` \
+                     removes it",
+                    disk.board,
+                    self.view.guest_name(volume.guest)
+                ));
+            }
+            self.namesakes.push((name, others));
+        }
+    }
+
+    /// Refuses to create a volume on a board where another one has its name.
+    pub(super) fn refuse_namesakes(&self, name: &VolumeName, boards: BoardSet) -> Result<()> {
+        let taken = self.namesakes.iter().filter(|it| it.0 == *name);
+        let Some(board) = taken.flat_map(|it| (it.1 & boards).iter()).next() else {
+            return Ok(());
+        };
+        let board = self.view.board_name(board);
+        let why = format!(
+            "{board} has a foreign volume {name}: `hearth volume export {name} FILE --board {board}` saves it, and \
+             `hearth volume remove {name} --board {board}` removes it"
+        );
+        Err(refusal(Code::AlreadyExists, why))
+    }
+
+    /// Refuses a name that a kept volume has, while all boards that may have its newest data are away.
+    pub(super) fn refuse_unreachable_kept(&self, volume: &Configured) -> Result<()> {
+        let name = &volume.name;
+        let mut kept = self.view.state.kept_volumes();
+        let found =
+            kept.find(|it| it.name == name.as_str() && self.silent(it.newest()) == it.newest());
+        let Some(kept) = found.filter(|_| !volume.is_container_image()) else {
+            return Ok(());
+        };
+        let why = format!(
+            "guest {} would get the volume {name}, which is kept on {}. That board does not answer, or has no disk with \
+             volumes: bring it back, choose another `volume`, or give that one up with `hearth volume remove {name} \
+             --board {}`",
+            volume.guest,
+            board_names(self.view, kept.newest()),
+            name_list(self.view, &Vec::from_iter(kept.boards.iter())).join(",")
+        );
+        Err(refusal(Code::Unreachable, why))
+    }
+
+    /// Plans to adopt the datasets that a guest gets on `boards`, unless the cluster knows them as one volume.
+    pub(super) fn plan_adoption(
+        &mut self,
+        volume: &Configured,
+        boards: BoardSet,
+        present: Option<&Volume>,
+    ) -> Result<()> {
+        let (name, state) = (&volume.name, &self.view.state);
+        // A guest that gains copies has its data where it is now.
+        let gains_copies =
+            present.filter(|it| it.kind == VolumeKind::Local && volume.kind != it.kind);
+        let holders = self.holders(
+            gains_copies.map_or(boards, |it| BoardSet::of(it.board)),
+            name,
+        );
+        let copies = Vec::from_iter(holders.iter().filter_map(|it| self.copy_on(it, name)));
+        let known = state.volume_on(name.as_str(), holders | boards);
+        let is_recorded = |it: &&VolumeInfo| present.is_some() || it.role != VolumeRole::Former;
+        // Guests on different boards that name one volume each get its copy there as a volume of their own.
+        let is_elsewhere = |it: &Configured| {
+            it.name == *name && it.guest != volume.guest && (it.boards & boards).is_empty()
+        };
+        let is_kept = !copies.is_empty() && copies.iter().all(|it| it.role == VolumeRole::Kept);
+        if is_kept && self.configured.iter().any(is_elsewhere) {
+            self.found.separated.push((name.clone(), holders));
+            return Ok(());
+        }
+        if copies
+            .iter()
+            .all(|it| Some(it.id) == known && is_recorded(it))
+        {
+            return Ok(());
+        }
+        if present.is_some_and(|it| Some(it.id) == known) {
+            // The copy on that board may be the newest.
+            let silent = self.silent(boards);
+            if !silent.is_empty() {
+                self.note_silent(name, silent);
+                return Ok(());
+            }
+            let is_one_volume = copies.iter().all(|it| it.id == copies[0].id);
+            // Replicas know which of them is the newest.
+            if !is_one_volume && copies.iter().any(|it| it.replica == 0) {
+                self.require_identical(volume, holders)?;
+            }
+            let existing = self.size_and_boards(holders, name);
+            let text = format!(
+                "guest {} gets the existing volume ({existing})",
+                volume.guest
+            );
+            self.effect(name, None, &text);
+        }
+        self.found.adopted.push((name.clone(), holders));
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! Volumes whose name is used again, or that the cluster does not know, on boards with real pools.
+
+use std::fs;
+use std::time::Duration;
+
+use cluster_proto::state::types::{Operation, Wanted};
+use hearth_client::apply::plan_apply;
+use hearth_client::guests::lifecycle::{plan_delete, plan_delete_with_volumes};
+use hearth_client::volumes::{self, VolumeRole, plan_adopt, plan_export, plan_remove};
+use hearth_client::{Client, Code, Plan as _, Result};
+use serde_json::json;
+use storage::dataset_info::Metadata;
+use test_boards::Io;
+
+use super::edits::edit;
+use super::real_boards::RealBoards;
+use super::rig::*;
+
+const DB_TABLE: &str = "\
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'disks'
+disk = [{ image = 'rows.img', volume = 'data', size = 2, copies = 2 }]
+";
+
+impl Rig<RealBoards> {
+    /// A cluster whose guest `db` has written "mine" to its copies on alpha and beta.
+    fn with_used_volume() -> (Self, Client) {
+        let rig = Self::real(DB_TABLE);
+        let client = rig.connect();
+        rig.boards(|it| it.write("db", 0, b"mine"));
+        (rig, client)
+    }
+
+    fn read_db(&self) -> Vec<u8> {
+        self.wait_seconds(20);
+        self.boards(|it| it.io("db", Io::Read(0, 512)))[..4].to_vec()
+    }
+
+    fn wait_seconds(&self, seconds: u64) {
+        self.boards(|it| it.sleep(Duration::from_secs(seconds)));
+    }
+
+    /// Marks a board's volume with an ID that the cluster has never had.
+    fn estrange(&self, board: usize, name: &'static str) {
+        self.boards(|it| {
+            it.edit(board, move |pool| {
+                let dataset = pool.find(name).unwrap();
+                let metadata: Metadata = dataset.metadata().of_volume(1 << 55 | 7);
+                pool.set_metadata(dataset.id, &metadata.encode())
+            });
+        });
+    }
+}
+
+/// The role of each copy of a volume, by board.
+fn roles(client: &mut Client, name: &str) -> Vec<VolumeRole> {
+    let disks = volumes::list(client).unwrap().boards.into_iter();
+    let copies = disks.flat_map(|it| it.volumes).filter(|it| it.name == name);
+    copies.map(|it| it.role).collect()
+}
+
+fn delete_db(rig: &Rig<RealBoards>, client: &mut Client) {
+    rig.want(DB, Wanted::Stopped);
+    plan_delete(client, "db").unwrap().execute(client).unwrap();
+}
+
+fn adopt(client: &mut Client, name: &str) -> Result<()> {
+    plan_adopt(client, request!("name": name))?
+        .execute(client)
+        .map(drop)
+}
+
+#[test]
+fn a_board_that_was_away_deletes_its_copy_by_itself_and_a_namesake_starts_afresh() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.power(BETA, false);
+    rig.want(DB, Wanted::Stopped);
+    let plan = plan_delete_with_volumes(&mut client, "db").unwrap();
+    let losses = plan.preview().destroys.concat();
+    assert!(
+        losses.contains("data of alpha") && losses.contains("when beta returns"),
+        "{losses}"
+    );
+    plan.execute(&mut client).unwrap();
+    assert_eq!(rig.volumes(), [""; 0]);
+    apply(&mut client, false).unwrap();
+    assert_eq!(rig.read_db(), b"rows");
+    rig.power(BETA, true);
+    assert_eq!(rig.volumes(), ["alpha/data: rows", "gamma/data: rows"]);
+    assert!(client.view().unwrap().state.detached.is_empty());
+}
+
+#[test]
+fn deleting_a_guests_volumes_takes_its_former_copies_too() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.boards(|it| it.put(GAMMA, "spare", b"mine", 1));
+    rig.submit(Operation::Localize { guest: DB });
+    assert!(roles(&mut client, "data").contains(&VolumeRole::Former));
+    rig.want(DB, Wanted::Stopped);
+    let plan = plan_delete_with_volumes(&mut client, "db").unwrap();
+    plan.execute(&mut client).unwrap();
+    assert_eq!(rig.volumes(), ["gamma/spare: mine"]);
+}
+
+#[test]
+fn a_kept_volume_is_exported_from_a_copy_that_has_all_its_data() {
+    for is_beta_behind in [false, true] {
+        let (rig, mut client) = Rig::with_used_volume();
+        if is_beta_behind {
+            rig.power(BETA, false);
+        }
+        rig.boards(|it| it.write("db", 0, b"last"));
+        delete_db(&rig, &mut client);
+        if is_beta_behind {
+            rig.power(BETA, true);
+        }
+        assert_eq!(roles(&mut client, "data"), [VolumeRole::Kept; 2]);
+        let request = request!("name": "data", "file": rig.path("out"));
+        let plan = plan_export(&mut client, request).unwrap();
+        let file = plan.execute(&mut client).unwrap().file;
+        assert!(fs::read(file).unwrap().starts_with(b"last"));
+    }
+}
+
+#[test]
+fn a_kept_volume_keeps_its_name_while_its_board_is_away() {
+    let (rig, mut client) = Rig::with_used_volume();
+    let request = request!("name": "db-more", "image": rig.path("seed.img"), "boards": ["beta"]);
+    let plan = volumes::plan_create(&mut client, request).unwrap();
+    plan.execute(&mut client).unwrap();
+    rig.power(BETA, false);
+    let named = json!({ "add_disk": { "volume": "db-more", "size_mib": 1 } });
+    assert_fails(edit(&mut client, "db", named), Code::Unreachable);
+    let unnamed = json!({ "add_disk": { "name": "more", "size_mib": 1 } });
+    edit(&mut client, "db", unnamed).unwrap();
+    rig.submit(Operation::Restart { guest: DB });
+    rig.power(BETA, true);
+    rig.wait_seconds(20);
+    assert!(rig.has("beta/db-more: mail") && rig.has(r"beta/db-more-2: \x00\x00\x00\x00"));
+
+    rig.power(BETA, false);
+    let plan = plan_remove(&mut client, request!("name": "db-more")).unwrap();
+    assert_eq!(plan.preview().destroys.len(), 1);
+    plan.execute(&mut client).unwrap();
+    rig.power(BETA, true);
+    assert!(!rig.has("beta/db-more: mail"));
+}
+
+#[test]
+fn a_foreign_volume_is_never_overwritten_by_a_copy_that_its_board_gets_later() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.boards(|it| it.put(BETA, "db-more", b"gold", 1));
+    assert_eq!(roles(&mut client, "db-more"), [VolumeRole::Foreign]);
+    rig.power(BETA, false);
+    let disk = json!({ "add_disk": { "name": "more", "size_mib": 1 } });
+    edit(&mut client, "db", disk).unwrap();
+    rig.submit(Operation::Restart { guest: DB });
+    rig.power(BETA, true);
+    assert_eq!(rig.read_db(), b"mine");
+    rig.wait_seconds(30);
+    assert!(rig.has("beta/db-more: gold") && rig.has("gamma/data: mine"));
+}
+
+#[test]
+fn a_guest_does_not_start_on_a_foreign_volume_until_that_is_adopted() {
+    let rig = Rig::real(&DB_TABLE.replace("copies = 2", "copies = 1"));
+    let mut client = rig.connect();
+    rig.boards(|it| it.write("db", 0, b"mine"));
+    assert_fails(adopt(&mut client, "data"), Code::NotFound);
+    rig.want(DB, Wanted::Stopped);
+    rig.estrange(ALPHA, "data");
+    let wanted = Wanted::Running;
+    rig.submit(Operation::Want { guest: DB, wanted });
+    assert!(!rig.runs(DB));
+    let plan = plan_apply(&mut client, request!()).unwrap();
+    _ = plan.execute(&mut client);
+    assert!(!rig.runs(DB), "it has run, so `apply` does not decide that");
+    adopt(&mut client, "data").unwrap();
+    assert_eq!(rig.read_db(), b"mine");
+}
+
+#[test]
+fn a_foreign_volume_is_adopted_as_a_kept_one_but_not_beside_a_guests_own_copy() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.boards(|it| it.put(ALPHA, "spare", b"left", 1));
+    rig.boards(|it| it.put(GAMMA, "spare", b"over", 1));
+    rig.wait_seconds(3);
+    assert_fails(adopt(&mut client, "spare"), Code::InvalidRequest);
+    let plan = plan_adopt(&mut client, request!("name": "spare", "boards": ["gamma"]));
+    plan.unwrap().execute(&mut client).unwrap();
+    assert_eq!(
+        roles(&mut client, "spare"),
+        [VolumeRole::Foreign, VolumeRole::Kept]
+    );
+
+    rig.want(DB, Wanted::Stopped);
+    rig.estrange(BETA, "data");
+    assert_fails(adopt(&mut client, "data"), Code::Conflict);
+}
+
+#[test]
+fn a_kept_volume_whose_disk_has_lost_it_is_forgotten() {
+    let (rig, mut client) = Rig::with_used_volume();
+    delete_db(&rig, &mut client);
+    for board in [ALPHA, BETA] {
+        assert_eq!(client.view().unwrap().state.kept_volumes().count(), 1);
+        rig.boards(|it| it.delete(board, "data"));
+        rig.wait_seconds(3);
+    }
+    assert!(client.view().unwrap().state.detached.is_empty());
+}
