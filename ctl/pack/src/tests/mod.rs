@@ -47,7 +47,10 @@ fn folder() -> TempDir {
 
 /// Packs `text` for `board`.
 fn pack(folder: &TempDir, text: &str, board: Option<&str>) -> Result<Packed, Failure> {
-    fs::write(folder.path().join("cluster.toml"), text).unwrap();
+    let mut file = fs::File::create(folder.path().join("cluster.toml")).unwrap();
+    std::io::Write::write_all(&mut file, text.as_bytes()).unwrap();
+    // A package has the date of its newest file, so two of them would differ if a second ended in between.
+    file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
     pack_again(folder, board)
 }
 
