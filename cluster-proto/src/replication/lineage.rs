@@ -216,10 +216,11 @@ impl Lineage {
         let forgotten = (ALWAYS_KEPT..all.len())
             .min_by_key(|at| (worth(&all[..*at], &all[*at]), Reverse(*at)))
             .unwrap_or(HISTORIES);
-        if !all[forgotten].is_receipt
+        let gap = all[forgotten];
+        if !gap.is_receipt
             && let Some(next) = all[..forgotten].iter_mut().rfind(|it| !it.is_receipt)
         {
-            next.continues = false;
+            next.continues &= gap.continues && gap.reach == 0;
         }
         all.copy_within(forgotten + 1.., forgotten);
         self.0.copy_from_slice(&all[..HISTORIES]);
@@ -400,7 +401,7 @@ mod tests {
 
     #[test]
     fn the_last_history_of_each_board_is_kept() {
-        let mut lineage = Lineage::default();
+        let (mut lineage, mut stamp) = (Lineage::default(), 0);
         let boards = [0b111, 0b111, 0b011]
             .into_iter()
             .chain([0b001, 0b101].repeat(9));
@@ -411,10 +412,10 @@ mod tests {
                 ..History::new(id, u64::MAX)
             };
             lineage.finalize();
-            lineage.begin(history, 0);
+            stamp = lineage.begin(history, stamp) + 2;
         }
         let kept: Vec<_> = lineage
-            .histories(0)
+            .histories(stamp)
             .map(|it| (it.id, it.continues))
             .collect();
         assert_eq!(
@@ -422,6 +423,25 @@ mod tests {
             [(21, true), (20, true), (19, false), (17, false), (3, false)]
         );
         assert_eq!(Lineage::read(&lineage.to_bytes()), lineage);
+    }
+
+    #[test]
+    fn forgetting_a_history_without_writes_keeps_the_link_to_the_one_before() {
+        let history = |id, participants| History {
+            participants,
+            continues: true,
+            ..History::new(id, u64::MAX)
+        };
+        let mut lineage = Lineage::default();
+        let stamp = lineage.begin(history(1, 0b11), 0) + 2;
+        for id in 2..10 {
+            lineage.begin(history(id, 0b01), stamp);
+        }
+        let kept = Vec::from_iter(lineage.histories(stamp).map(|it| (it.id, it.continues)));
+        assert_eq!(
+            kept,
+            [(9, true), (8, true), (7, true), (6, true), (1, false)]
+        );
     }
 
     #[test]
