@@ -47,6 +47,13 @@ impl World {
         if !board.is_up || board.is_frozen || board.sees != self.states.len() - 1 {
             return;
         }
+        // It also needs a lease, which a board that has rebooted gets only by joining again.
+        if state
+            .board(board.id)
+            .is_none_or(|it| it.incarnation != board.incarnation)
+        {
+            return;
+        }
         let is_needed = state.needs_keeper(guest, BoardSet(0));
         match (state.keeper(guest), board.group().keeper_status(self.now)) {
             (None, KeeperStatus::Able) if is_needed && state.may_keep(guest, board.id) => {
