@@ -7,7 +7,8 @@
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::pool::BACKUP_PREFIX;
 use cluster_proto::replication::tombstones::Tombstones;
-use storage::dataset_info::{Metadata, Role, find};
+use storage::dataset_info::{Metadata, Role, find, snapshots};
+use storage::requests::ExpendableVolume;
 use storage::{DatasetId, DatasetInfo, Error, Pool, Result};
 
 use crate::info;
@@ -45,12 +46,12 @@ fn with_tombstone(mut metadata: Metadata, snapshot: u64) -> Metadata {
 pub(super) fn evict(
     pool: &mut Pool,
     writer: Option<DatasetId>,
-    trial_volumes: &[DatasetId],
+    trial_volumes: &[ExpendableVolume],
 ) -> Result<()> {
     if let Some(scratch) = find(pool, SCRATCH).map(|it| it.id) {
         return pool.delete(scratch);
     }
-    if let Some(&volume) = trial_volumes.iter().find(|it| pool.get(**it).is_ok()) {
+    if let Some(volume) = trial_volumes.iter().find_map(|it| trial_dataset(pool, it)) {
         pool.delete(volume)?;
         info!("disk: the pool is full, so a volume of a trial restore is deleted");
         return Ok(());
@@ -77,6 +78,20 @@ pub(super) fn evict(
     pool.delete(import.ok_or(Error::Full)?.id)?;
     info!("disk: the pool is full, so an unfinished import is deleted");
     Ok(())
+}
+
+/// The dataset of a trial's volume, complete or not, unless an operator has taken a snapshot of it.
+fn trial_dataset(pool: &Pool, volume: &ExpendableVolume) -> Option<DatasetId> {
+    let name = volume.name.as_str();
+    find(pool, Role::Volume(name))
+        .filter(|it| it.volume_id() == volume.id && !has_kept_snapshots(pool, name))
+        .or_else(|| find(pool, Role::IncompleteVolume(name)))
+        .map(|it| it.id)
+}
+
+/// Whether a volume has a snapshot that the board must not delete.
+pub fn has_kept_snapshots(pool: &Pool, volume: &str) -> bool {
+    snapshots(pool, volume).any(|it| backed_up_volume(&it).is_none())
 }
 
 /// Deletes it from all of its guest's volumes at once, or a rollback to it could mix two moments.
@@ -116,8 +131,19 @@ mod tests {
                 let properties = role.properties(Kind::Reserved, 16, &Metadata::NEW);
                 pool.create(properties, None).unwrap()
             });
-            evict(pool, None, &[trial]).unwrap();
+            let expendable = |id| {
+                let name = storage::VolumeName::new("trial").unwrap();
+                [ExpendableVolume { name, id }]
+            };
+            evict(pool, None, &expendable(0)).unwrap();
             assert!(pool.get(trial).is_ok() && pool.get(scratch).is_err());
+            assert_eq!(
+                evict(pool, None, &expendable(7)),
+                Err(Error::Full),
+                "it only has that name"
+            );
+            evict(pool, None, &expendable(0)).unwrap();
+            assert!(pool.get(trial).is_err());
         });
     }
 }

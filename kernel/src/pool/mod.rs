@@ -45,7 +45,7 @@ use crate::time::{self, AT_ONCE, Ticks};
 use crate::wakeup::Deadline;
 pub use device::LocalDevice;
 pub use disk_layout::{CHECKSUMS, block_checksum, checksum};
-pub(crate) use eviction::{SCRATCH, add_tombstone, backed_up_volume};
+pub(crate) use eviction::{SCRATCH, add_tombstone, has_kept_snapshots};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
 pub(crate) use growth::take_growth_request;

@@ -275,8 +275,7 @@ impl<D: DiskDriver> Volumes<D> {
     /// Tells the pool which of its volumes belong to trial restores, so that it deletes them when it is full.
     pub fn mark_trial_volumes(&self, cluster: &BoardClusterState, board: BoardId) {
         if let Some(mut queue) = self.context.get().and_then(|it| it.pool.lock()) {
-            let volumes = provision::trial_volumes(queue.pool(), cluster, board);
-            queue.set_expendable(volumes);
+            queue.set_expendable(provision::trial_volumes(cluster, board));
         }
     }
 

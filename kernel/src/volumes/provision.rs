@@ -10,13 +10,14 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{CopyRole, Manager, ReplicaObstacle, Volume, VolumeKind};
 use storage::VolumeName;
 use storage::dataset_info::{Role, find, snapshots};
-use storage::{CHUNK_BYTES, DatasetId, Kind, Pool};
+use storage::requests::ExpendableVolume;
+use storage::{CHUNK_BYTES, Kind};
 
 use super::context::Context;
 use super::pool::{PoolRunner, free_bytes, size};
 use crate::disk::{DiskDriver, Holder};
 use crate::limits::BoardClusterState;
-use crate::pool::backed_up_volume;
+use crate::pool::has_kept_snapshots;
 
 /// A pool with less free space takes no replica that needs space to be written to.
 const MIN_FREE_BYTES: u64 = 4 << 20;
@@ -215,11 +216,6 @@ pub fn footprint_mib(
     })
 }
 
-/// Whether a volume has a snapshot that the board must not delete.
-fn has_kept_snapshots(pool: &Pool, volume: &str) -> bool {
-    snapshots(pool, volume).any(|it| backed_up_volume(&it).is_none())
-}
-
 /// The task that removes the next volume of the former copy on the board `id`, unless any of them has to stay.
 #[cold]
 pub fn former_removal(
@@ -249,21 +245,19 @@ pub fn former_removal(
     })
 }
 
-/// The volumes of trial restores in the pool of the board `id`, complete or not. One that an operator has taken a
-/// snapshot of, or has given to another guest, is left out.
-pub fn trial_volumes(pool: &Pool, state: &BoardClusterState, id: BoardId) -> Vec<DatasetId> {
+/// The volumes of trial restores on the board `id`, except those that an operator has given to another guest.
+pub fn trial_volumes(state: &BoardClusterState, id: BoardId) -> Vec<ExpendableVolume> {
     let guests = state.guests().map(|it| it.0);
     guests
         .filter(|it| state.manager(*it) == Manager::Trial)
         .flat_map(|it| state.volumes_of(it))
-        .filter(|it| it.kind == VolumeKind::Local && it.board == id)
-        .filter(|it| !is_anothers(state, id, it) && !has_kept_snapshots(pool, &it.name))
+        .filter(|it| it.kind == VolumeKind::Local && it.board == id && !is_anothers(state, id, it))
         .filter_map(|it| {
-            find(pool, Role::Volume(&it.name))
-                .filter(|found| found.volume_id() == it.id.0)
-                .or_else(|| find(pool, Role::IncompleteVolume(&it.name)))
+            Some(ExpendableVolume {
+                name: VolumeName::new(&it.name)?,
+                id: it.id.0,
+            })
         })
-        .map(|it| it.id)
         .collect()
 }
 

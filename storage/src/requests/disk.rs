@@ -206,7 +206,6 @@ impl Requests {
         assert!(self.open_clients() == 0 && self.is_drained());
         pool.replace_spare_memory(self.pool.replace_spare_memory(None));
         core::mem::swap(&mut self.pool, pool);
-        self.expendable.clear();
         (self.is_disk_lost, self.needs_poll) = (false, true);
         self.changes += 1;
     }

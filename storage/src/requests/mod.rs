@@ -53,11 +53,19 @@ type SlotQueue = Ring<Slot, { MAX_OUTSTANDING.next_power_of_two() }>;
 pub type CopyAndSum = fn(&mut [u8], &[u8]) -> u32;
 
 /// Deletes something that its owner can do without, because the pool is full. It gets the dataset whose write does not
-/// fit, if there is one, and the [expendable](Requests::set_expendable) datasets, which may be gone already.
+/// fit, if there is one, and the [expendable](Requests::set_expendable) volumes, which the pool may lack.
 ///
 /// # Errors
 /// `Busy` has it called again. Any other error means that nothing can go.
-pub type Evict = fn(&mut Pool, Option<DatasetId>, &[DatasetId]) -> Result<()>;
+pub type Evict = fn(&mut Pool, Option<DatasetId>, &[ExpendableVolume]) -> Result<()>;
+
+/// A volume that a full pool may give up.
+pub struct ExpendableVolume {
+    /// Its name.
+    pub name: crate::VolumeName,
+    /// The ID that its dataset has once it is complete.
+    pub id: u64,
+}
 
 /// A pool with its clients' requests.
 pub struct Requests {
@@ -66,7 +74,7 @@ pub struct Requests {
     verifier: BlockVerifier,
     copy_and_sum: Option<CopyAndSum>,
     evict: Evict,
-    expendable: Vec<DatasetId>,
+    expendable: Vec<ExpendableVolume>,
     clients: Clients,
     pages: Pages,
     scheduler: Scheduler,
@@ -142,9 +150,9 @@ impl Requests {
         self
     }
 
-    /// Replaces the list of datasets that [`Evict`] is told it may delete. The list is not stored on the disk.
-    pub fn set_expendable(&mut self, datasets: Vec<DatasetId>) {
-        self.expendable = datasets;
+    /// Replaces the list of volumes that [`Evict`] is told it may delete. The list is not stored on the disk.
+    pub fn set_expendable(&mut self, volumes: Vec<ExpendableVolume>) {
+        self.expendable = volumes;
     }
 
     /// Evicts something, for a write to that dataset if one is named. Returns false if nothing can go.
