@@ -132,7 +132,7 @@ await withPage(loginLink, async (page) => {
   await order("off gamma");
   await sees("Offline", board("gamma"));
   await sees("Check its power and network");
-  await page.locator(".shelf [data-guest=files]").waitFor();
+  await sees("paused", page.locator("[data-board=gamma] [data-guest=files]"));
   await inspect(page, "overview-broken");
   await page.locator("[data-guest=files]").click();
   await heading("Why it does not run").waitFor();

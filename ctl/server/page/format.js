@@ -54,13 +54,26 @@ const NAME_ORDER = new Intl.Collator("en", { numeric: true });
 /** @typedef {{ label: string, tone: Tone }} Condition */
 
 /**
+ * Whether a guest is frozen, because its board is absent or reaches no quorum.
+ * @param {Guest} guest
+ */
+export function isPaused(guest) {
+  const isCutOff = ["board_silent", "no_leader", "unplaceable", "awaiting_volumes"].includes(guest.trouble_id ?? "");
+  return isCutOff && guest.phase_id !== "unowned";
+}
+
+/** @param {Guest} guest */
+export function runs(guest) {
+  return guest.phase_id === "running" && !isPaused(guest);
+}
+
+/**
  * @param {Guest} guest
  * @returns {Condition}
  */
 export function guestCondition(guest) {
   if (guest.trouble_id === "failing_over") return { label: "Failing over", tone: "bad" };
-  const isCutOff = ["board_silent", "no_leader", "unplaceable"].includes(guest.trouble_id ?? "");
-  if (isCutOff && guest.phase_id !== "unowned") return { label: "Paused", tone: "bad" };
+  if (isPaused(guest)) return { label: "Paused", tone: "bad" };
   if (guest.moves_to) return { label: "Migrating", tone: "busy" };
   if (guest.suspended) return { label: "Suspended", tone: "idle" };
   if (guest.phase_id === "starting") return { label: "Starting", tone: "busy" };

@@ -1,7 +1,7 @@
 // A guest's addresses, load and protection, and why it is where it is.
 import { perform } from "../actions.js";
 import { path } from "../api.js";
-import { addressesOf, percent, size } from "../format.js";
+import { addressesOf, isPaused, percent, size } from "../format.js";
 import { useResource } from "../hooks.js";
 import { html } from "../html.js";
 import { Advised } from "../parts/advice.js";
@@ -133,7 +133,7 @@ function Why({ guest }) {
       .join(),
     everyMs: WHY_REFRESH_MS,
   });
-  return html`<${Card} title=${guest.board ? "Why it is here" : "Why it does not run"}>
+  return html`<${Card} title=${guest.board && !isPaused(guest) ? "Why it is here" : "Why it does not run"}>
     ${loaded(why, ({ summary, notes, advice, boards }) => html`
       <p><${Advised} text=${summary} advice=${advice} /></p>
       ${notes.length > 0 &&

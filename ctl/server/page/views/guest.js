@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { perform } from "../actions.js";
 import { path } from "../api.js";
-import { MIB, count, guestCondition, size } from "../format.js";
+import { MIB, count, guestCondition, runs, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import {
@@ -87,7 +87,7 @@ function GuestActions({ guest, status }) {
   const base = path`/guests/${guest.name}`;
   const act = (/** @type {string} */ verb) => () => perform("POST", `${base}/${verb}`);
   const force = (/** @type {string} */ verb) => () => perform("POST", `${base}/${verb}`, { force: true });
-  const isRunning = guest.phase_id === "running";
+  const isRunning = runs(guest);
   const isStopped = guest.wanted === "stopped" && !guest.board;
   const others = status.boards.filter((it) => it.state === "in" && !it.drained && it.name !== guest.board);
   const targets = [

@@ -1,6 +1,6 @@
 // Whether all is well, where the guests are, and what the loss of each board would cost.
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { MIB, boardCondition, byName, count, isBackupFresh, size } from "../format.js";
+import { MIB, boardCondition, byName, count, isBackupFresh, isPaused, runs, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Advised } from "../parts/advice.js";
@@ -76,7 +76,7 @@ function Health({ status }) {
     const hint = HINTS[id];
     return html`<li><${Advised} text=${text} advice=${advice} />${hint && html`<small>${hint}</small>`}</li>`;
   });
-  const isGrave = !status.leader || status.guests.some((guest) => guest.wanted === "running" && !guest.board);
+  const isGrave = !status.leader || status.guests.some((it) => it.wanted === "running" && (!it.board || isPaused(it)));
   const subject = troubles.length ? count(troubles.length, "thing needs", "things need") : "Another guest needs";
   /** @type {[Tone, import("../parts/icons.js").IconName, string]} */
   const [tone, icon, title] = !isCurrent()
@@ -115,7 +115,7 @@ function Totals({ status }) {
   // A group's members, trial restores and the server guest never have backups.
   const own = status.guests.filter((it) => !it.group && it.manager !== "trial" && !it.holds_key);
   const tiles = [
-    ["Guests running", status.guests.filter((it) => it.phase_id === "running").length, `of ${status.guests.length}`],
+    ["Guests running", status.guests.filter(runs).length, `of ${status.guests.length}`],
     ["Boards online", joined.length, `of ${hosts.length}`],
     ["Free memory", size(sum((it) => it.memory_free_mib) * MIB), `of ${size(sum((it) => it.memory_mib) * MIB)}`],
     ["Free disk", disk ? size(sum((it) => it.storage?.free_bytes ?? 0)) : "–", disk ? `of ${size(disk)}` : ""],
