@@ -206,6 +206,33 @@ fn with_only_copy(kind: VolumeKind) -> Scene {
 }
 
 #[test]
+fn a_waiting_guest_holds_up_the_resync_of_a_board_that_could_run_it() {
+    let drain = |board| Operation::Drain {
+        board,
+        on: true,
+        downtime: None,
+    };
+    assert!(
+        !with_only_copy(VolumeKind::Replicated)
+            .0
+            .holds_up_resync(GUEST)
+    );
+    let mut scene = Scene::new();
+    scene.fence(SOURCE);
+    scene.run_with_volume(VolumeKind::Replicated);
+    scene.in_sync(&[SOURCE, DESTINATION]);
+    let (guest, boards) = (GUEST, BoardSet(0b111));
+    assert_eq!(scene.order(Operation::Relocate { guest, boards }), DONE);
+    scene.order(drain(DESTINATION));
+    scene.fence(SOURCE);
+    assert!(scene.0.awaits_board(GUEST));
+    assert_eq!(choose(&scene.0, GUEST), Choice::Nowhere);
+    assert!(scene.0.holds_up_resync(GUEST));
+    scene.order(drain(BoardId(2)));
+    assert!(!scene.0.holds_up_resync(GUEST));
+}
+
+#[test]
 fn a_force_ends_the_wait_unless_it_is_refused() {
     let mut scene = with_only_copy(VolumeKind::Replicated);
     let force = |board| Operation::Force {

@@ -69,7 +69,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (guest, ..) = state.guests().find(|(id, _, guest)| {
             let is_stopping = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
             state.awaits_board(*id) && is_stopping()
-                || overdue.has(*id) && self.is_rebuild_due(*id, guest.owner)
+                || overdue.has(*id)
+                    && (state.holds_up_resync(*id) || self.is_rebuild_due(*id, guest.owner))
         })?;
         Some(guest)
     }

@@ -78,6 +78,23 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             && self.boards().any(|it| self.may_volunteer(id, it.0))
     }
 
+    /// True if a waiting guest keeps the cluster from resyncing a replica whose board could then run it. That needs a
+    /// keeper too.
+    #[must_use]
+    pub fn holds_up_resync(&self, id: GuestId) -> bool {
+        let (Some(guest), Some(set)) = (self.guest(id), self.replicas(id)) else {
+            return false;
+        };
+        let intact = self.in_sync(id);
+        let could_run = |board| {
+            self.obstacle(id, board).is_none()
+                && guest.settings.allows(board)
+                && self.board(board).is_some_and(|it| !it.drained)
+        };
+        let behind = (set.boards & self.joined_boards()) - intact;
+        !intact.is_empty() && behind.iter().any(could_run)
+    }
+
     /// Ends the wait of the guest that `operation` deletes or forces, unless it will be refused for another reason.
     pub(super) fn end_wait_for_operation(&mut self, operation: &Operation) {
         let (guest, is_valid) = match *operation {
