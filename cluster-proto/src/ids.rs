@@ -29,7 +29,7 @@ quantity! {
     GuestId(u16)
 }
 quantity! {
-    /// The ID of a guest, group or service. Unlike its name and its slot, it never passes to another.
+    /// The ID of a cluster, guest, group or service. Unlike its name and its slot, it never passes to another.
     Uid(u64)
 }
 quantity! {

@@ -7,6 +7,7 @@ mod codec;
 mod conversion;
 mod drafts;
 mod failover_delay;
+mod identity;
 mod images;
 mod initial_state;
 mod journal_area;

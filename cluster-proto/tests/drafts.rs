@@ -258,7 +258,8 @@ fn in_a_full_cluster_only_a_guest_without_an_owner_can_be_changed() {
 
 #[test]
 fn the_longest_drafts_fit_their_parts() {
-    let guest = longest_guest(0, MAX_GUEST_DISKS);
+    let mut guest = longest_guest(0, MAX_GUEST_DISKS);
+    guest.first_copy = Some(SOURCE);
     assert!(guest.definition.is_valid() && longest_group().is_valid());
     let mut change = change_of(&Scene::with_running_guest().0, GUEST, |it| {
         *it = guest.definition.clone()

@@ -12,7 +12,8 @@ use super::command::{Command, Entry, Observation};
 use super::events::EventKind;
 use super::operation::Operation;
 use super::records::{CompletedRequest, Origin, Outcome, Phase, Reason, RequestId, Target, Wanted};
-use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure};
+use crate::checksum::fnv1a;
+use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure, Uid};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies the entry at `index`, which must be the next one. Returns the outcome if it is an operator's command.
@@ -112,6 +113,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     entry.incarnation = *incarnation;
                     entry.tenure = Tenure(index.0);
                     entry.capacity = capacity.clone();
+                    // An incarnation is random.
+                    let id = Uid(fnv1a(&incarnation.0.to_le_bytes()));
+                    self.cluster_id.get_or_insert(id);
                     self.record_event(EventKind::Joined, Reason::None, *board, None);
                     self.forget_refusals(*board);
                     self.end_wait_for_board(*board, has_booted);

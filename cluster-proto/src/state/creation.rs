@@ -12,7 +12,7 @@ use super::records::{Denied, Name, Phase, Wanted};
 use super::replicas::{ReplicaRequest, Replicas};
 use super::start_order::dependency_list;
 use super::volumes::{Volume, VolumeKind};
-use crate::ids::{GuestId, GuestSet};
+use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::wire::codec::record;
 
 record! {
@@ -32,6 +32,8 @@ record! {
         protection: Protection,
         /// How its replicated volumes are kept, if it has any.
         replicas: ReplicaRequest,
+        /// A board that is known to have all their data. The guest starts from that copy as from a forced one.
+        first_copy: Option<BoardId>,
         /// Its memory, images and devices.
         definition: Definition,
     }
@@ -49,6 +51,7 @@ impl NewGuest {
             after: GuestSet::EMPTY,
             protection: Protection::None,
             replicas: ReplicaRequest::DEFAULT,
+            first_copy: None,
             definition: Definition::new(memory_mib),
         }
     }
@@ -91,12 +94,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let plan = self.plan_replicas(None, &new.definition, &new.replicas)?;
         let mut definition = new.definition.clone();
         let boards = plan.map(|it| it.boards).unwrap_or_default();
+        if new.first_copy.is_some_and(|it| !boards.has(it)) {
+            return Err(Denied::NoBoard);
+        }
         self.identify_volumes((None, &new.name), &mut definition, boards);
         let id = self.insert_guest(&new.name, new.settings, &definition)?;
         self.update(id, |guest| {
             (guest.manager, guest.after) = (new.manager, after);
             (guest.policy, guest.protection.wanted) = (new.policy.clone(), new.protection);
             guest.replicas = plan.map_or(Replicas::NONE, Replicas::planned);
+            if let Some(board) = new.first_copy {
+                (guest.replicas.first, guest.replicas.forced) = (board, true);
+            }
         });
         Ok(id)
     }

@@ -251,12 +251,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// The ID of a guest, group or service that the present log entry creates. A cluster that is founded again repeats
-    /// log positions, but not the time of day.
+    /// The ID of a guest, group or service that the present log entry creates. Clusters differ in their IDs, and a
+    /// reform from an old state repeats log positions, but not the time of day.
     #[must_use]
     pub fn new_uid(&self, name: &str) -> Uid {
         let time = self.timestamps.iter().last().map_or(0, |it| it.at);
-        let seeds = [self.index.0, self.term.0, time, fnv1a(name.as_bytes())];
+        let cluster = self.cluster_id.unwrap_or_default().0;
+        let seeds = [
+            cluster,
+            self.index.0,
+            self.term.0,
+            time,
+            fnv1a(name.as_bytes()),
+        ];
         Uid(fnv1a(seeds.map(u64::to_le_bytes).as_flattened()))
     }
 

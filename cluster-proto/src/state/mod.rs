@@ -68,7 +68,7 @@ mod volumes;
 use heapless::Vec;
 pub use images::Images;
 
-use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term, Uid};
 use crate::limits::{ANSWERS, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES, STAGED_PARTS};
 use crate::wire::codec::record;
 use announcers::Announcement;
@@ -120,6 +120,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub definitions: [Option<Definition>; G],
     /// The parts of drafts that are not committed yet, oldest first.
     pub staged: Vec<DraftPart, STAGED_PARTS>,
+    /// The cluster's ID, which the first board that joins it decides. A reform keeps it, and a new founding does not.
+    pub cluster_id: Option<Uid>,
     /// The log index of the last entry that has added a local or replicated volume.
     pub volumes_added_at: Index,
     /// The images.
@@ -244,6 +246,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 guests: [Self::NO_GUEST; G],
                 definitions: [const { None }; G],
                 staged: Vec::new(),
+                cluster_id: None,
                 volumes_added_at: Index(0),
                 images: Images::new(),
                 events: Ring::new(),
@@ -280,6 +283,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.guests.fill(Self::NO_GUEST);
         self.definitions.fill(None);
         self.staged.clear();
+        self.cluster_id = None;
         self.volumes_added_at = Index(0);
         self.images.clear();
         self.events.clear();
@@ -398,6 +402,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             guests,
             definitions,
             staged,
+            cluster_id,
             volumes_added_at,
             images,
             events,
@@ -430,6 +435,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.guests.clone_from_slice(guests);
         self.definitions.clone_from_slice(definitions);
         self.staged.clone_from(staged);
+        self.cluster_id = *cluster_id;
         self.volumes_added_at = *volumes_added_at;
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.backup_damage_at = *backup_damage_at;

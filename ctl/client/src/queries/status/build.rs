@@ -58,6 +58,7 @@ impl ClusterStatus {
             notes: Vec::new(),
             advice: Vec::new(),
             in_the_clear: Vec::new(),
+            cluster_id: view.state.cluster_id.map(|it| format!("{:016x}", it.0)),
             founded: !view.era.is_blank(),
             leader: view.leader.map(name),
             term: view.state.term.0.max(newest_term(view)),

@@ -33,6 +33,9 @@ use crate::operations::services::ServiceStatus;
 pub struct ClusterStatus {
     /// The cluster's name.
     pub cluster: String,
+    /// Its ID in hexadecimal, once a board has joined. A reform keeps it, and a new founding does not.
+    #[serde(default)]
+    pub cluster_id: Option<String>,
     /// The name of its emulated network. Absent for real boards.
     pub lab: Option<String>,
     /// The version of the tool or server that gives this answer.
