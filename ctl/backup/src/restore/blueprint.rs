@@ -254,6 +254,7 @@ impl Blueprint {
         GuestEntry {
             guest: &self.guest,
             images: self.images.iter().map(|it| it.digest.0).collect(),
+            first_copy: None,
             boards: self.replica_boards.map(|all| ChosenBoards {
                 home: BoardId(self.guest.first_board().0),
                 all,

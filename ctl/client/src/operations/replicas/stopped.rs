@@ -41,7 +41,10 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     let Some(set) = state.replicas(id) else {
         return lost_local_volumes(view, id);
     };
-    let is_unused = set.generation == 0 && !set.forced;
+    // A guest that has never run may have got a used volume, on whose newest copy the disks do not agree.
+    let has_given_up = |it| is_member(view, it) && !state.may_keep(id, it);
+    let is_disputed = !state.is_shutting_down() && set.boards.iter().all(has_given_up);
+    let is_unused = set.generation == 0 && !set.forced && !is_disputed;
     if !state.is_kept_by_boards(id) || is_unused && !awaits_keeper(view, id) {
         return lacking_copies(view, id);
     }

@@ -259,8 +259,9 @@ impl VolumeSpec {
     ) -> Result<bool> {
         let all = boards.iter().copied().collect();
         let copies = NewCopies::prepare(client, view, (&self.name, self.id), all)?;
+        let is_filled = !matches!(self.contents, Contents::Replica);
         let is_finished = self.create(client, view, (copies.id, boards), wait)?;
-        copies.record(client, view).map(|()| is_finished)
+        copies.record(client, view, is_filled).map(|()| is_finished)
     }
 
     fn create(

@@ -60,17 +60,26 @@ impl NewCopies {
         })
     }
 
-    /// Enters the copies into the cluster state, once they exist. Until then they are foreign.
-    pub(crate) fn record(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
+    /// Enters the copies into the cluster state, once they exist. Until then they are foreign. Those that a resync has
+    /// yet to fill are not `is_filled`.
+    pub(crate) fn record(
+        &self,
+        client: &mut Client,
+        view: &ClusterView,
+        is_filled: bool,
+    ) -> Result<()> {
         if self.is_attached {
             return Ok(());
         }
         let known = view.state.kept_volumes().find(|it| it.id == self.id);
         let (boards, current) = match known {
             // A further copy holds what one of the others does, which may be an outdated one.
-            Some(it) if it.current != it.boards => (it.boards | self.boards, it.current),
+            Some(it) if it.current != it.boards || !is_filled => {
+                (it.boards | self.boards, it.current)
+            }
             Some(it) => (it.boards | self.boards, it.boards | self.boards),
-            None => (self.boards, self.boards),
+            None if is_filled => (self.boards, self.boards),
+            None => (self.boards, BoardSet(0)),
         };
         record(client, (&self.name, self.id), boards, current)
     }
@@ -144,11 +153,11 @@ fn mark_and_record(
         run_when_released(client, view, *board, &task)?;
     }
     let known = view.state.kept_volumes().find(|it| it.id == id);
-    let known = known.map(|it| it.boards).unwrap_or_default();
+    let (known, current) = known.map(|it| (it.boards, it.current)).unwrap_or_default();
     if known.covers(boards) || view.state.all_volumes().any(|it| it.id == id) {
         return Ok(());
     }
-    record(client, (name, id), known | boards, BoardSet(0))
+    record(client, (name, id), known | boards, current)
 }
 
 /// Orders `boards` to delete their copies of a kept volume, and waits for those that answer. The others delete theirs

@@ -173,14 +173,10 @@ impl Executor<'_> {
         let files = self.plan.files(slot.at());
         let files = files
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
-        let view = self.client.view()?;
+        let (view, name) = (self.client.view()?, files.guest.name.as_str());
         let entry = GuestEntry {
-            boards: self
-                .volumes
-                .placements
-                .get(files.guest.name.as_str())
-                .copied()
-                .or(pending),
+            boards: self.volumes.placements.get(name).copied().or(pending),
+            first_copy: self.volumes.first_copies.get(name).copied(),
             manager: self.manager,
             policy: self.wanted.guest_policy(slot).clone(),
             ..GuestEntry::of(&files)

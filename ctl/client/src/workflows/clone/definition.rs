@@ -97,6 +97,7 @@ impl CloneDefinition {
             ..VolumeOptions::default()
         };
         let entry = GuestEntry {
+            first_copy: None,
             guest: &self.guest,
             images: self.images.clone(),
             boards: self.replica_boards,

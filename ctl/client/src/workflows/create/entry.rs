@@ -75,6 +75,8 @@ pub struct GuestEntry<'a> {
     pub images: Vec<Digest>,
     /// Where its volumes are. The default is its `board` and the next ones by number.
     pub boards: Option<ChosenBoards>,
+    /// The copy that it starts from, if its disks cannot tell.
+    pub first_copy: Option<BoardId>,
     /// Who changes it from now on.
     pub manager: Manager,
     /// The options of its volumes.
@@ -91,6 +93,7 @@ impl<'a> GuestEntry<'a> {
             guest: &files.guest,
             images: files.images.iter().map(|it| it.image.digest.0).collect(),
             boards: None,
+            first_copy: None,
             manager: Manager::File,
             volume_options: files.volume_options(),
             policy: GuestPolicy::NONE,
@@ -107,6 +110,7 @@ impl<'a> GuestEntry<'a> {
         let mut new =
             new.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))?;
         (new.manager, new.policy) = (self.manager, self.policy.clone());
+        new.first_copy = self.first_copy;
         let definition = &mut new.definition;
         definition.stop_timeout_s = self.stop_timeout_s;
         if let Some(ChosenBoards { home, all }) = self.boards {

@@ -262,9 +262,10 @@ impl Prepared {
         containers::templates::provide(client, &path, files.container().as_slice(), &self.volumes)?;
         files.keep_boot_images(&path)?;
         begun.create(client, std::mem::take(&mut self.volumes.new))?;
-        let placements = &self.volumes.placements;
+        let name = files.guest.name.as_str();
         let entry = GuestEntry {
-            boards: placements.get(files.guest.name.as_str()).copied(),
+            boards: self.volumes.placements.get(name).copied(),
+            first_copy: self.volumes.first_copies.get(name).copied(),
             manager: Manager::Command,
             policy: self.policy.clone(),
             ..GuestEntry::of(files)

@@ -137,6 +137,7 @@ impl Request for CreateGuestRequest {
         let name = files.guest.name.as_str();
         let entry = GuestEntry {
             boards: volumes.placements.get(name).copied(),
+            first_copy: volumes.first_copies.get(name).copied(),
             policy,
             ..GuestEntry::of(&files)
         };

@@ -439,7 +439,7 @@ fn a_cancelled_creation_leaves_no_template() {
 }
 
 #[test]
-fn a_board_that_is_off_is_passed_over_unless_a_copy_needs_it() {
+fn a_board_that_is_off_is_passed_over_or_gets_its_copy_later() {
     let (rig, mut client) = with_saved_guest();
     rig.power(GAMMA, false);
     let mut request = new_container(&rig, "other");
@@ -455,10 +455,13 @@ fn a_board_that_is_off_is_passed_over_unless_a_copy_needs_it() {
         "{steps:?}"
     );
     request.copies = Some(3);
-    assert_fails(
-        plan_from_container(&mut client, &request),
-        Code::Unreachable,
-    );
+    let plan = plan_from_container(&mut client, &request).unwrap();
+    plan.execute(&mut client).unwrap();
+    rig.power(GAMMA, true);
+    rig.boards(|it| it.sleep(std::time::Duration::from_secs(20)));
+    let view = client.view().unwrap();
+    let guest = view.guest_named("other").unwrap();
+    assert_eq!(view.state.in_sync(guest).len(), 3);
 }
 
 #[test]

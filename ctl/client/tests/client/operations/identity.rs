@@ -93,6 +93,59 @@ fn a_board_that_was_away_deletes_its_copy_by_itself_and_a_namesake_starts_afresh
 }
 
 #[test]
+fn a_new_guest_starts_without_a_board_that_is_to_have_a_copy() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.power(BETA, false);
+    rig.want(DB, Wanted::Stopped);
+    let plan = plan_delete_with_volumes(&mut client, "db").unwrap();
+    plan.execute(&mut client).unwrap();
+    rig.edit("copies = 2", "copies = 3");
+    apply(&mut client, false).unwrap();
+    assert_eq!(rig.read_db(), b"rows");
+    rig.power(BETA, true);
+    rig.wait_seconds(20);
+    assert_eq!(rig.volumes(), BOARDS.map(|it| format!("{it}/data: rows")));
+}
+
+#[test]
+fn a_new_guest_starts_from_the_current_copy_of_a_kept_volume() {
+    for alpha in ["is behind", "has lost its copy", "is off"] {
+        let (rig, mut client) = Rig::with_used_volume();
+        rig.power(ALPHA, alpha != "is behind");
+        rig.wait_seconds(20);
+        rig.boards(|it| it.write("db", 0, b"last"));
+        delete_db(&rig, &mut client);
+        match alpha {
+            "has lost its copy" => rig.boards(|it| it.delete(ALPHA, "data")),
+            _ => rig.power(ALPHA, alpha != "is off"),
+        }
+        rig.wait_seconds(20);
+        if alpha == "is off" {
+            assert_fails(apply(&mut client, false), Code::Unreachable);
+            rig.power(ALPHA, true);
+        }
+        apply(&mut client, false).unwrap();
+        assert_eq!(rig.read_db(), b"last", "alpha {alpha}");
+        assert_eq!(
+            rig.volumes(),
+            ["alpha/data: last", "beta/data: last"],
+            "alpha {alpha}"
+        );
+    }
+}
+
+#[test]
+fn a_new_guest_starts_from_some_of_the_copies_of_a_kept_volume() {
+    let rig = Rig::real(&DB_TABLE.replace("copies = 2", "copies = 3"));
+    let mut client = rig.connect();
+    rig.boards(|it| it.write("db", 0, b"mine"));
+    delete_db(&rig, &mut client);
+    rig.edit("copies = 3", "copies = 2");
+    apply(&mut client, false).unwrap();
+    assert_eq!(rig.read_db(), b"mine");
+}
+
+#[test]
 fn deleting_a_guests_volumes_takes_its_former_copies_too() {
     let (rig, mut client) = Rig::with_used_volume();
     rig.boards(|it| it.put(GAMMA, "spare", b"mine", 1));

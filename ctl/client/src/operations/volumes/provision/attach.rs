@@ -33,7 +33,10 @@ impl<'a> Survey<'a> {
         self.refuse_shared(volume, boards)?;
         self.refuse_unreachable_kept(volume)?;
         self.refuse_orphans(volume, boards)?;
-        let holders = self.holders(boards, name);
+        let (holders, current) = (
+            self.holders(boards, name),
+            self.choose_first_copy(volume, boards),
+        );
         if holders.is_empty() {
             if volume.origin().is_some() {
                 let answering = boards - self.silent(boards);
@@ -55,7 +58,7 @@ impl<'a> Survey<'a> {
         }
         let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
         let is_pending = !self.pending_copies(volume).is_empty();
-        if !silent.is_empty() && !is_pending {
+        if !silent.is_empty() && !is_pending && current.is_empty() {
             return Err(refusal(
                 Code::Unreachable,
                 format!(
@@ -66,7 +69,7 @@ impl<'a> Survey<'a> {
                 ),
             ));
         }
-        self.require_identical(volume, holders)?;
+        self.require_identical(volume, if current.is_empty() { holders } else { current })?;
         self.note_provided(name.as_str(), holders, holders);
         let instead = match volume.origin() {
             Some(Origin::Template(_)) => ", not a new one from its template",
@@ -207,8 +210,17 @@ impl<'a> Survey<'a> {
             if pending.has(*board) && (keeps_pending_copy || found.used_bytes == 0) {
                 continue;
             }
+            let kept = self.view.state.kept_volumes().find(|it| it.id == found.id);
+            // The guest gets that very volume, from a copy that has all its data.
+            if kept.is_some_and(|it| !self.holders(it.current & boards, name).is_empty()) {
+                continue;
+            }
             let users = self.other_users(volume, BoardSet::of(*board));
-            let is_wanted = |it: &Configured| it.name == *name && it.boards.has(*board);
+            let is_wanted = |it: &Configured| {
+                it.name == *name
+                    && it.boards.has(*board)
+                    && (kept.is_none() || it.guest != volume.guest)
+            };
             let is_orphan = match users.is_empty() {
                 true => !found.used,
                 false => users.iter().all(|it| self.is_released(it)),

@@ -8,10 +8,17 @@ use super::survey::Survey;
 use super::types::Configured;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::board_names;
-use crate::operations::volumes::disks::name_list;
+use crate::operations::volumes::disks::{hosts, name_list};
 use crate::operations::volumes::inventory::{VolumeInfo, VolumeRole};
 use crate::plan::executor::refusal;
 use crate::{Code, Result};
+
+struct KnownCopies {
+    /// The boards that have all the data, or get them before the guest exists.
+    current: BoardSet,
+    /// Whether the disks may fail to show that.
+    may_disagree: bool,
+}
 
 impl Survey<'_> {
     /// Takes the datasets that only have the name of a guest's volume off the disks, so that none passes for a copy.
@@ -49,6 +56,73 @@ impl Survey<'_> {
             }
             self.namesakes.push((name, others));
         }
+    }
+
+    /// Chooses the copy from which a new guest starts, if its disks could not agree on the newest: a board is away, or
+    /// its copy of a kept volume is behind, or was replicated with another than the guest has. A resync then brings the
+    /// others up to date. Returns the boards that are known to be as good, or none if no copy was chosen.
+    pub(super) fn choose_first_copy(&mut self, volume: &Configured, boards: BoardSet) -> BoardSet {
+        let silent = self.silent(boards);
+        // A board that has yet to join may bring volumes along, and one that answers without a disk gets none later.
+        let is_away = |it| self.view.has_ever_joined(it) && self.view.report(it).is_none();
+        if volume.id.is_some()
+            || volume.kind != VolumeKind::Replicated
+            || !silent.iter().all(is_away)
+        {
+            return BoardSet(0);
+        }
+        let (mut current, mut must_choose) = (boards - silent, !silent.is_empty());
+        for sibling in self.siblings(volume) {
+            let Some(known) = self.known_copies(sibling, boards) else {
+                return BoardSet(0);
+            };
+            current = current & known.current;
+            must_choose |= known.may_disagree;
+        }
+        let home = Some(volume.home).filter(|it| current.has(*it));
+        let Some(first) = home.or(current.iter().next()).filter(|_| must_choose) else {
+            return BoardSet(0);
+        };
+        self.found.first_copies.insert(volume.guest.clone(), first);
+        current
+    }
+
+    /// What is known about the copies on `boards` of a volume that no guest has; `None` if any may be the newest.
+    fn known_copies(&self, volume: &Configured, boards: BoardSet) -> Option<KnownCopies> {
+        let (state, name) = (&self.view.state, &volume.name);
+        let (holders, id) = (
+            self.holders(boards, name),
+            state.volume_on(name.as_str(), boards),
+        );
+        let copies = || holders.iter().filter_map(|it| self.copy_on(it, name));
+        let (all, current) = match state.kept_volumes().find(|it| Some(it.id) == id) {
+            // Only that board could show that the others have old disks.
+            Some(kept) if !self.silent(kept.current).is_empty() => return None,
+            Some(kept) if copies().all(|it| it.id == kept.id) => {
+                (kept.boards, kept.current & holders)
+            }
+            _ if id.is_some() => return None,
+            // It is created.
+            _ if holders.is_empty() => {
+                return volume.origin().map(|_| KnownCopies {
+                    current: boards,
+                    may_disagree: false,
+                });
+            }
+            // It is adopted, and no board can have another copy.
+            _ if holders.len() == 1 && hosts(self.view).iter().all(|it| self.view.answers(*it)) => {
+                (holders, holders)
+            }
+            _ => return None,
+        };
+        let is_replica = |board| self.copy_on(board, name).is_some_and(|it| it.replica != 0);
+        let was_replicated = current.iter().any(is_replica);
+        // An absent replica would not follow a copy that has forgotten their generation, as an import makes it do.
+        (was_replicated || self.silent(all & boards).is_empty()).then_some(KnownCopies {
+            current,
+            may_disagree: holders != current
+                || was_replicated && (all, current) != (boards, boards),
+        })
     }
 
     /// Refuses to create a volume on a board where another one has its name.

@@ -154,7 +154,7 @@ impl<'a> Survey<'a> {
     }
 
     /// All volumes of the guest that has this one.
-    fn siblings(&self, volume: &Configured) -> impl Iterator<Item = &'a Configured> {
+    pub(super) fn siblings(&self, volume: &Configured) -> impl Iterator<Item = &'a Configured> {
         self.configured.iter().filter(|it| it.guest == volume.guest)
     }
 

@@ -284,10 +284,20 @@ impl Survey<'_> {
                 && holders.has(it.board)
                 && (has_keeper || is_to_run(self.view, it.guest))
         });
+        let chosen = self.found.first_copies.get(&volume.guest).copied();
+        let forced = chosen.or(set
+            .filter(|it| it.forced && holders.has(it.first))
+            .map(|it| it.first));
+        // The copy that counts is known, so the boards give an absent one its copy when it returns.
+        let can_catch_up = forced.is_some() && !silent.is_empty();
+        if can_catch_up {
+            silent = BoardSet(0);
+        }
+        let holder = forced.filter(|it| holders.has(*it)).or(holder);
         let origin = match holder {
             // The boards create and resync the missing copies.
             Some(_) if is_in_use => return Ok(()),
-            Some(_) if gains_copies => Some(Origin::Owner),
+            Some(_) if gains_copies || can_catch_up || chosen.is_some() => Some(Origin::Owner),
             Some(board) => Some(Origin::Other(board)),
             None => volume.origin().filter(|_| !is_lost),
         };

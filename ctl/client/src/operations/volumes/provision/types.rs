@@ -162,6 +162,8 @@ pub struct Provision {
     pub templates: BTreeMap<String, BoardSet>,
     /// The boards for the volumes of guests that are new, or that get their first replicas, by guest.
     pub placements: BTreeMap<String, ChosenBoards>,
+    /// The copies from which new guests start, by guest. Most need none chosen.
+    pub first_copies: BTreeMap<String, BoardId>,
     /// The guests from the boot package whose replicas get other boards than the cluster chose.
     pub founding: Vec<Placement>,
     /// The datasets that guests get, and that the cluster does not know as one volume yet.
