@@ -41,7 +41,7 @@ enum Command {
         /// What it may do.
         #[arg(long, value_name = "viewer|operator|admin")]
         role: Role,
-        /// Limit it to the guest of this name; may be given several times.
+        /// Limit it to this guest, whatever that is called later; may be given several times.
         #[arg(long = "guest", value_name = "GUEST")]
         guests: Vec<String>,
         /// For how long it is valid, such as 90d or 12h; by default for ever.

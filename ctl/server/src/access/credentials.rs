@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use hearth_client::connection::parse_name;
-use hearth_client::{Code, Result};
+use hearth_client::{ClusterView, Code, Result};
 use rusqlite::{Row, params};
 use schemars::JsonSchema;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
+use super::scopes::TokenGuest;
 use super::{Principal, Role};
 use crate::clock::now_ms;
 use crate::database::{Database, json_column};
@@ -161,7 +162,7 @@ impl Credentials {
             Ok(TokenInfo {
                 name: row.get(0)?,
                 role: json_column(row, 1)?,
-                guests: json_column(row, 2)?,
+                guests: guest_labels(row, 2)?,
                 created_unix_ms: row.get(3)?,
                 expires_unix_ms: expires,
                 expired: expires.is_some_and(|it| it <= now_ms()),
@@ -207,6 +208,26 @@ impl Credentials {
         Ok(format!("{url}/#login={secret}"))
     }
 
+    /// Brings the guests of all tokens up to date with `view`.
+    pub(crate) fn follow_guests(&self, view: &ClusterView) -> Result<()> {
+        let guests = view
+            .state
+            .guests()
+            .map(|it| (it.2.uid(), it.2.name.as_str()));
+        let guests = Vec::from_iter(guests);
+        let sql = "SELECT owner, guests FROM credentials WHERE kind = ? AND guests != '[]'";
+        let read = |row: &Row<'_>| Ok((row.get(0)?, json_column(row, 1)?));
+        let tokens: Vec<(String, Vec<TokenGuest>)> = self.0.rows(sql, [TOKEN], read)?;
+        for (id, before) in tokens {
+            let after = Vec::from_iter(before.iter().map(|it| it.among(&guests)));
+            if after != before {
+                let sql = "UPDATE credentials SET guests = ? WHERE kind = ? AND owner = ?";
+                self.0.execute(sql, params![to_json(&after), TOKEN, id])?;
+            }
+        }
+        Ok(())
+    }
+
     /// The holder of a token or session, unless it is unknown or has expired.
     pub(crate) fn authenticate(&self, secret: &str) -> Result<Option<Principal>> {
         let found = self.find(secret)?.filter(|it| it.kind != LINK);
@@ -249,8 +270,10 @@ impl Credentials {
     }
 
     fn find(&self, secret: &str) -> Result<Option<Credential>> {
-        let sql = "SELECT kind, expires, owner, name, role, guests FROM credentials
-                   WHERE hash = ? AND (expires IS NULL OR expires > ?)";
+        // A session has the guests of its token.
+        let sql = "SELECT own.kind, own.expires, own.owner, own.name, own.role, coalesce(token.guests, own.guests)
+                   FROM credentials own LEFT JOIN credentials token ON token.kind = 'token' AND token.owner = own.owner
+                   WHERE own.hash = ? AND (own.expires IS NULL OR own.expires > ?)";
         let params = params![hash(secret), now_ms()];
         Ok(self.0.rows(sql, params, Credential::read)?.pop())
     }
@@ -282,10 +305,15 @@ impl Credential {
                 id: row.get(2)?,
                 name: row.get(3)?,
                 role: json_column(row, 4)?,
-                guests: json_column(row, 5)?,
+                guests: guest_labels(row, 5)?,
             },
         })
     }
+}
+
+fn guest_labels(row: &Row<'_>, index: usize) -> rusqlite::Result<Vec<String>> {
+    let guests: Vec<TokenGuest> = json_column(row, index)?;
+    Ok(guests.iter().map(TokenGuest::label).collect())
 }
 
 fn check(token: &NewToken) -> Result<()> {

@@ -1,6 +1,8 @@
-//! Who is asking, and what they may do. `credentials` stores tokens, and `throttle` counts failed sign-ins.
+//! Who is asking, and what they may do. `credentials` stores tokens, `scopes` ties them to guests, and `throttle`
+//! counts failed sign-ins.
 
 mod credentials;
+mod scopes;
 mod throttle;
 
 use std::fmt;
@@ -66,7 +68,7 @@ pub struct Principal {
     pub name: String,
     /// What it may do.
     pub role: Role,
-    /// The guests that it is limited to; empty if it has no such limit.
+    /// The present names of the guests that it is limited to; empty if it has no such limit.
     pub guests: Vec<String>,
 }
 

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::Peer;
 use super::route::{Handler, Route};
-use crate::access::{Principal, Role};
+use crate::access::{Access, Principal, Role};
 use crate::app::App;
 use crate::error::{ApiError, ApiResult};
 use crate::limits::{MAX_BODY_BYTES, MAX_NAME_BYTES, READ_TIMEOUT};
@@ -53,9 +53,18 @@ pub async fn dispatch(
             "send a token as `Authorization: Bearer TOKEN`; `hearth token create` makes one",
         ));
     };
-    let Some(who) = app.credentials.authenticate(&secret)? else {
+    let sees_cluster = app.monitor.view().is_some();
+    let Some(who) = app.authenticate(&secret)? else {
         return Err(app.refuse_login(&parts));
     };
+    // Until the server sees the cluster, the names of the token's guests may be those of others.
+    let is_overview = route.access == Access::Own(Role::Viewer);
+    if who.is_scoped() && !sees_cluster && !is_overview {
+        app.monitor.latest().overview.current_status()?;
+        return Err(hearth_client::Code::Unreachable
+            .error("the cluster has just answered: try again")
+            .into());
+    }
     let guest = names.as_ref().and_then(|it| it.get("guest"));
     route.access.check(&who, guest.map(String::as_str))?;
     // This only refuses early. The guard of the request's client decides, and does not rely on names.
@@ -97,6 +106,17 @@ fn is_name(text: &str) -> bool {
 }
 
 impl App {
+    /// The holder of a token or session, with the names that its guests have now.
+    fn authenticate(&self, secret: &str) -> hearth_client::Result<Option<Principal>> {
+        match self.credentials.authenticate(secret)? {
+            Some(who) if who.is_scoped() => {
+                self.monitor.follow_guests(&self.credentials)?;
+                self.credentials.authenticate(secret)
+            }
+            other => Ok(other),
+        }
+    }
+
     fn is_server_guest(&self, name: &str) -> bool {
         let latest = self.monitor.latest();
         let mut guests = latest.overview.status.iter().flat_map(|it| &it.guests);
@@ -148,9 +168,9 @@ impl Call {
             .map_err(|it| ApiError::invalid(format!("in the query: {it}")))
     }
 
-    /// Whether the token has neither expired nor been revoked since the request came.
+    /// Whether the token has neither expired nor been revoked since the request came, and its guests have their names.
     pub fn is_still_authorized(&self) -> bool {
-        matches!(self.app.credentials.authenticate(&self.secret), Ok(Some(_)))
+        matches!(self.app.authenticate(&self.secret), Ok(Some(it)) if it.guests == self.who.guests)
     }
 
     /// Reads a body that is a JSON object. An empty one counts as `{}`.

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `follow` | keeps the view of the cluster state fresh |
 //! | `survey` | asks each board for its load, disk and alerts |
-//! | `record` | copies events into the log |
+//! | `record` | copies events into the log, and ties new tokens to their guests |
 //! | `supervise` | notices an outage, a changed configuration, and a lab's plugs |
 
 mod overview;
@@ -23,6 +23,7 @@ use hearth_client::status::{BoardLoss, StatusDetails};
 use hearth_client::{CancelToken, Client, ClusterView, Result};
 use tokio::sync::watch;
 
+use crate::access::Credentials;
 use crate::app::App;
 use crate::clock::{now_ms, now_s};
 use crate::notify::TargetStatus;
@@ -99,6 +100,14 @@ impl Monitor {
     /// The newest view; `None` while the cluster is out of reach.
     pub fn view(&self) -> Option<Arc<ClusterView>> {
         lock(&self.inputs).view.clone()
+    }
+
+    /// Brings the guests of tokens up to date with the newest view.
+    pub fn follow_guests(&self, credentials: &Credentials) -> Result<()> {
+        // The lock keeps an older view from being the last that is recorded.
+        let inputs = lock(&self.inputs);
+        let view = inputs.view.as_ref();
+        view.map_or(Ok(()), |it| credentials.follow_guests(it))
     }
 
     /// Waits until the overview shows what the cluster has decided by now, the cluster is out of reach, or `gives_up`.
@@ -238,6 +247,12 @@ impl Watcher {
             };
             if state.timer.is_due(client, interval) {
                 state.index = view.state.index.0;
+                let App {
+                    monitor,
+                    credentials,
+                    ..
+                } = &*self.app;
+                self.app.log_failure(monitor.follow_guests(credentials));
                 let events = state.stream.poll_view(client, &view);
                 let era = format!("{}-{}", view.era.generation, view.era.nonce);
                 if !events.is_empty() {

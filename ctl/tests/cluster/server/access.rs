@@ -164,6 +164,33 @@ fn every_route_against_every_kind_of_caller() {
 }
 
 #[test]
+fn a_token_follows_its_guest_and_never_reaches_a_namesake() {
+    let site = Site::start();
+    let admin = site.admin();
+    let tenant = site.user("anna", &["--role=operator", "--guest=web"]);
+    let session = sign_in(&site, &tenant.secret).expect(200)["session"].clone();
+    let session = site.with_secret(session.as_str().unwrap());
+    tenant.get("/guests/web");
+    for (from, to) in [("web", "shop"), ("db", "web")] {
+        admin.does(
+            &format!("POST /guests/{from}/rename"),
+            json!({ "name": to }),
+        );
+    }
+    for user in [&tenant, &session] {
+        user.get("/guests/shop");
+        user.change("POST /guests/web/stop", json!({}))
+            .refused(403, "limited to these guests: shop");
+    }
+    admin.confirms("POST /guests/shop/stop", json!({ "force": true }));
+    admin.confirms("DELETE /guests/shop", json!({}));
+    tenant
+        .change("POST /guests/shop/stop", json!({}))
+        .refused(403, "limited to these guests: shop (deleted)");
+    assert_eq!(tenant.get("/status")["guests"], json!([]));
+}
+
+#[test]
 fn a_token_for_one_guest_sees_and_reaches_no_other() {
     let site = Site::start();
     let (admin, tenant) = (

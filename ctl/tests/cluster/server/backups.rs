@@ -204,9 +204,14 @@ fn a_tenant_returns_its_guest_to_a_backup_and_only_an_admin_creates_one() {
     assert!([0, 1].into_iter().any(is_restored));
 
     admin.confirms("DELETE /guests/db", json!({}));
-    tenant
-        .change("POST /guests/db/backups/restore", json!({}))
-        .refused(403, "creates the guest again");
+    let operator = site.user("o", &["--role=operator"]);
+    for (user, why) in [
+        (&tenant, "db (deleted)"),
+        (&operator, "creates the guest again"),
+    ] {
+        user.change("POST /guests/db/backups/restore", json!({}))
+            .refused(403, why);
+    }
 
     let listed = || {
         let all = admin.get("/backups")["backups"].clone();
