@@ -1,11 +1,14 @@
 //! Runs the client library's plans from the command line.
 
 use hearth_client::{Cancellable, Client, Plan, Preview, Result, Wait};
+use hearth_common::report::Answer;
 use serde::Serialize;
 
 use super::confirm::{Prompt, confirmed};
 use super::output::Output;
 use crate::render::Render;
+
+const UNCHANGED: &str = "nothing was changed";
 
 /// Executes a plan, with Ctrl-C cancelling it.
 pub fn run_plan<P: Plan>(client: &mut Client, plan: P) -> Result<P::Output> {
@@ -38,7 +41,19 @@ pub fn confirm_and_run<P: Plan>(
 
 /// The output of a command whose plan the user has declined.
 pub fn declined() -> Output {
-    Output::message("nothing was changed")
+    Output::message(UNCHANGED)
+}
+
+/// The output of a dry run whose plan was shown on standard error. Its JSON has the plan too.
+pub fn dry_run(plan: Preview) -> Output {
+    #[derive(Serialize)]
+    struct DryRun {
+        done: &'static str,
+        #[serde(flatten)]
+        plan: Preview,
+    }
+    let done = UNCHANGED;
+    Answer::new(done.to_owned(), &DryRun { done, plan }).into()
 }
 
 /// The output of an operation that ends with exit code 1 when it is cancelled.

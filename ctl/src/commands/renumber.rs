@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use hearth_client::renumber::{RenumberRequest, plan_renumber, renumber_guests, renumber_services};
 use hearth_client::startup::plan_catch_up;
 use hearth_client::upgrade::{UpgradeRequest, plan_upgrade};
-use hearth_client::{Client, Code, LossKind, Result};
+use hearth_client::{Client, Code, LossKind, Preview, Result};
 use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{Prompt, confirmed, lines, show};
-use super::execute::{declined, run_plan};
+use super::execute::{declined, dry_run, run_plan};
 use super::upgrade::BootFiles;
 use super::{Output, Target, applied, cancel_on_interrupt};
 use crate::always_waits::AlwaysWaits;
@@ -82,8 +82,11 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         let mut steps = plan.steps.clone();
         steps.extend(lines(plan_upgrade(client, &all, &host)?.preview()));
         steps.push("guests whose addresses change are restarted, and other changes of the file are applied".into());
-        if !confirmed(&steps, PROMPT, arguments.yes || arguments.dry_run)? || arguments.dry_run {
+        if !confirmed(&steps, PROMPT, arguments.yes || arguments.dry_run)? {
             return Ok(declined());
+        }
+        if arguments.dry_run {
+            return Ok(dry_run(Preview { steps, destroys: Vec::new() }));
         }
         let request = plan.request.clone();
         run_plan(client, plan)?;

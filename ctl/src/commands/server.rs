@@ -11,7 +11,7 @@ use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{lines, show};
 use super::create::mib;
-use super::execute::{accepts_losses, confirm_and_run, declined, run_plan};
+use super::execute::{accepts_losses, confirm_and_run, declined, dry_run, run_plan};
 use super::{Output, Target};
 use crate::always_waits::AlwaysWaits;
 use crate::render::Render;
@@ -124,7 +124,10 @@ impl Install {
         if self.dry_run || plan.preview().destroys.is_empty() {
             show(&lines(plan.preview()));
         }
-        if self.dry_run || !accepts_losses(&plan, "Change the server?", self.yes)? {
+        if self.dry_run {
+            return Ok(dry_run(plan.preview()));
+        }
+        if !accepts_losses(&plan, "Change the server?", self.yes)? {
             return Ok(declined());
         }
         Ok(Output::of(&run_plan(client, plan)?))

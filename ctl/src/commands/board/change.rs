@@ -13,7 +13,7 @@ use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
 
 use crate::commands::confirm::{Prompt, confirmed, lines};
-use crate::commands::execute::{declined, run_plan};
+use crate::commands::execute::{declined, dry_run, run_plan};
 use crate::commands::new::address_for;
 use crate::commands::upgrade::BootFiles;
 use crate::commands::{Output, Target, WaitOptions, applied};
@@ -109,7 +109,10 @@ impl Shared {
             unattended: "--yes carries it out, --dry-run only shows it",
         };
         let accepted = confirmed(&lines(plan.preview()), prompt, self.yes || self.dry_run)?;
-        Ok((self.dry_run || !accepted).then(declined))
+        Ok(match self.dry_run {
+            true => Some(dry_run(plan.preview())),
+            false => (!accepted).then(declined),
+        })
     }
 }
 

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use hearth_client::upgrade::{GrowPoolRequest, plan_grow_pool};
-use hearth_client::{Plan as _, Result};
+use hearth_client::{Plan as _, Preview, Result};
 use hearth_common::report::EXIT_CODES;
 use hearth_pack::Size;
 
 use crate::always_waits::AlwaysWaits;
 use crate::commands::confirm::{Prompt, confirmed, lines, show};
-use crate::commands::execute::{declined, run_plan};
+use crate::commands::execute::{declined, dry_run, run_plan};
 use crate::commands::{Output, Target};
 use crate::volume::PoolGrowth;
 
@@ -64,6 +64,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         };
         return match arguments.accepts(&[growth.step()])? {
             true => growth.execute().map(Output::displayed),
+            false if arguments.dry_run => Ok(dry_run(Preview::step(growth.step()))),
             false => Ok(declined()),
         };
     }

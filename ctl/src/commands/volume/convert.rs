@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use hearth_client::Result;
 use hearth_client::volumes::convert::{ConvertRequest, confirm_pools};
+use hearth_client::{Preview, Result};
 
 use super::operands::existing_disk;
 use crate::always_waits::AlwaysWaits;
 use crate::commands::confirm::{Prompt, confirmed, show};
-use crate::commands::execute::declined;
+use crate::commands::execute::{declined, dry_run};
 use crate::commands::{Output, Target};
 use crate::volume::{ConversionPlan, Verdicts};
 
@@ -86,7 +86,10 @@ impl Convert {
         let steps = plan.steps()?;
         if self.dry_run {
             show(&steps);
-        } else if confirmed(&steps, PROMPT, self.yes)? {
+            let destroys = Vec::new();
+            return Ok(dry_run(Preview { steps, destroys }));
+        }
+        if confirmed(&steps, PROMPT, self.yes)? {
             return plan.execute().map(Output::displayed);
         }
         Ok(declined())
