@@ -41,6 +41,8 @@ pub struct Boards {
     in_flight: VecDeque<(Duration, Vec<u8>)>,
     /// How container guests behave.
     pub init: FakeInit,
+    /// What a container has yet to write.
+    pub page_cache: Option<crate::PageCache>,
     pub(crate) containers: Containers,
 }
 
@@ -62,6 +64,7 @@ impl Boards {
             latency: Duration::ZERO,
             in_flight: VecDeque::new(),
             init: FakeInit::default(),
+            page_cache: None,
             containers: Containers::new(),
         }
     }

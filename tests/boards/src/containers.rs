@@ -7,6 +7,7 @@ use cluster_proto::state::types::{CONTAINER_SERIAL, ShutdownMode};
 use el2_hyp::guest::Stop;
 use el2_hyp::guest_agent::testing::{FakeAgent, InitCommand};
 use el2_hyp::guest_agent::{Session, Status};
+use kernel::testing::disk_program::{Drive, Io, Ticket};
 use kernel::time::now_micros;
 use test_kit::{FakeContainer, FakeInit};
 
@@ -14,6 +15,33 @@ use crate::Boards;
 
 /// The copies of container guests that have run.
 pub(crate) type Containers = BTreeMap<(GuestId, Epoch), FakeContainer>;
+
+/// A write that the only container keeps in its memory until it is asked to shut down.
+pub struct PageCache {
+    drive: Drive,
+    /// The requests that are left, last first.
+    requests: Vec<Io>,
+    in_flight: Option<Ticket>,
+}
+
+impl PageCache {
+    /// A cache with a `write` to the container's drive.
+    pub fn new(drive: Drive, write: Io) -> Self {
+        Self {
+            drive,
+            requests: vec![Io::Flush, write],
+            in_flight: None,
+        }
+    }
+
+    /// Continues to write it to the disk, and returns true once it is flushed.
+    fn write_back(&mut self) -> bool {
+        if self.in_flight.is_none_or(|it| it.answer().is_some()) {
+            self.in_flight = self.requests.pop().map(|it| self.drive.start(it));
+        }
+        self.in_flight.is_none()
+    }
+}
 
 impl Boards {
     pub(crate) fn poll_containers(&mut self) {
@@ -30,8 +58,9 @@ impl Boards {
                 });
                 let shutdown = self.cluster.state(number, |it| it.shutdown(copy.0));
                 let output = self.init.exit_output(container);
-                if output.is_some() || shutdown.is_some_and(|it| it.mode != ShutdownMode::Withdrawn)
-                {
+                let is_asked = shutdown.is_some_and(|it| it.mode != ShutdownMode::Withdrawn);
+                let cache = self.page_cache.as_mut();
+                if output.is_some() || is_asked && cache.is_none_or(PageCache::write_back) {
                     for byte in output.unwrap_or_default().bytes() {
                         board.parts.console.withhold(guest.id, byte);
                     }

@@ -20,6 +20,7 @@ mod shared;
 mod udp;
 
 pub use boards::Boards;
+pub use containers::PageCache;
 pub use kernel::testing::FakeDisk;
 pub use kernel::testing::disk_program::{Drive, Io};
 pub use kernel::testing::machine::log_to_stderr;

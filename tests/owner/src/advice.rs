@@ -1,6 +1,7 @@
 //! Follows the commands that a refusal or a trouble quotes, as far as a sensible owner would.
 
 use crate::facts::Facts;
+use crate::oracle::{IMAGE_STAMP, NO_STAMP};
 use crate::owner::Owner;
 use crate::rack::BOARD_NAMES;
 
@@ -15,7 +16,7 @@ const QUERIES: [&str; 7] = [
     "guest show",
 ];
 /// Commands that cost no data, and leave running guests alone.
-const HARMLESS: [&str; 13] = [
+const HARMLESS: [&str; 14] = [
     "apply",
     "arm",
     "backup run",
@@ -27,6 +28,7 @@ const HARMLESS: [&str; 13] = [
     "migrate",
     "protect",
     "undrain",
+    "volume adopt",
     "volume copies",
     "volume move",
 ];
@@ -92,7 +94,24 @@ impl Owner {
         }
     }
 
-    /// Whether the owner, who knows what the disks hold, runs `line`.
+    /// Gives a kept volume up, unless another board than `board` still has it. A guest that names it gets a new one.
+    fn accept_removal(&mut self, facts: &Facts, volume: &str, board: Option<usize>) {
+        let holders = self.oracle.holders_of(facts, volume);
+        let is_last = board.is_none_or(|board| holders.iter().all(|it| *it == board));
+        if is_last
+            && self
+                .oracle
+                .kept_volumes(facts)
+                .iter()
+                .any(|it| it == volume)
+        {
+            self.oracle.give_up(volume);
+            let new = [(volume.into(), [NO_STAMP, IMAGE_STAMP].into())];
+            self.oracle.allow(&new.into());
+        }
+    }
+
+    /// Whether the owner runs `line`.
     fn accepts(&mut self, command: &str, line: &str) -> bool {
         let mut operands = line[command.len()..].split_whitespace();
         let (subject, facts) = (operands.next().unwrap_or_default(), Facts::read());
@@ -103,15 +122,14 @@ impl Owner {
             return true;
         }
         match (command, board) {
+            // Only the owner knows that a board which is off will return. All else is the advice's risk.
             ("volume force", Some(board)) => {
-                let guest = facts.guest(subject);
-                guest.is_some_and(|it| self.oracle.is_current_on(it, board))
+                let is_current = |it| self.oracle.is_current_on(it, board);
+                self.boards_off().is_empty() || facts.guest(subject).is_some_and(is_current)
             }
-            ("volume remove", Some(board)) => {
-                let users = facts.guests.iter().filter(|it| it.boards.contains(&board));
-                users
-                    .flat_map(|it| &it.volumes)
-                    .all(|it| it.name != subject)
+            ("volume remove", _) => {
+                self.accept_removal(&facts, subject, board);
+                true
             }
             _ => HARMLESS.contains(&command),
         }

@@ -19,6 +19,7 @@ pub enum State {
     PowerCut,
     CtrlC,
     LostFolder,
+    TwoFaults,
     Running,
     Stopped,
     NeverStarted,
@@ -27,7 +28,7 @@ pub enum State {
 
 impl State {
     /// Those that any request can meet.
-    const OF_CLUSTER: [Self; 10] = [
+    const OF_CLUSTER: [Self; 11] = [
         Self::BoardOff,
         Self::BoardOffForLong,
         Self::BlankCard,
@@ -38,6 +39,7 @@ impl State {
         Self::PowerCut,
         Self::CtrlC,
         Self::LostFolder,
+        Self::TwoFaults,
     ];
     /// Those that a request about an existing guest can meet.
     const OF_GUEST: [Self; 4] = [

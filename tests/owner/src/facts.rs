@@ -1,5 +1,7 @@
 //! Which guests and boards exist, read from the boards' memory and not through the tool.
 
+use std::cell::RefCell;
+
 use cluster_proto::ids::{BoardSet, Index};
 use cluster_proto::state::types::{Digest, EventKind, Phase, Reason, VolumeKind, Wanted};
 use test_boards::Drive;
@@ -33,6 +35,8 @@ pub struct Guest {
     pub nics: usize,
     /// The volumes that it writes to.
     pub volumes: Vec<Volume>,
+    /// The names of those that it has after its next start.
+    pub next_volumes: Vec<String>,
     /// The boards that are to have them.
     pub boards: Vec<usize>,
     /// After how many seconds a lost copy is rebuilt, if they are replicated.
@@ -43,6 +47,8 @@ pub struct Guest {
 pub struct Volume {
     pub name: String,
     pub drive: Drive,
+    /// It holds nothing but [trails](crate::trail). A container's has a file system.
+    pub has_trail: bool,
 }
 
 impl Guest {
@@ -61,6 +67,7 @@ impl Guest {
 
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
+    index: Index,
     pub guests: Vec<Guest>,
     /// The guests whose disks are all ephemeral, which `guests` leaves out.
     pub ephemeral_guests: Vec<(String, Mac)>,
@@ -74,6 +81,25 @@ pub struct Facts {
 impl Facts {
     /// Reads the newest cluster state. Some board must be on.
     pub fn read() -> Self {
+        thread_local! {
+            static NEWEST: RefCell<Facts> = RefCell::default();
+        }
+        let shown = Self::shown();
+        NEWEST.with_borrow_mut(|newest| {
+            // A board that has rebooted shows an earlier state until there is a leader.
+            if shown.index >= newest.index {
+                *newest = shown;
+            }
+            newest.clone()
+        })
+    }
+
+    pub fn has_quorum(&self) -> bool {
+        let on = rack::with(|it| it.boards_on());
+        2 * self.voters.iter().filter(|it| on.contains(it)).count() > self.voters.len()
+    }
+
+    fn shown() -> Self {
         rack::with(|rack| {
             rack.boards.state(|state| {
                 let numbers = |boards: BoardSet| {
@@ -94,6 +120,7 @@ impl Facts {
                             volumes.push(Volume {
                                 name: volume.name.to_string(),
                                 drive: Drive::with_mac(mac, disk),
+                                has_trail: !state.is_container(id),
                             });
                         }
                     }
@@ -113,6 +140,7 @@ impl Facts {
                     });
                     let shutdowns = events()
                         .filter(|it| (it.what, it.reason) == (EventKind::Left, Reason::ShutDown));
+                    let next = state.pending(id).unwrap_or(definition);
                     let owner = (guest.phase == Phase::Running).then_some(guest.owner);
                     guests.push(Guest {
                         name: guest.name.to_string(),
@@ -127,11 +155,13 @@ impl Facts {
                         shut_down_at: shutdowns.map(|it| it.index).max(),
                         nics: definition.nics.len(),
                         volumes,
+                        next_volumes: Vec::from_iter(next.stored().map(|it| it.name.to_string())),
                         boards: numbers(boards),
                         replace_after_s: state.replicas(id).map(|it| it.rules.replace_after_s),
                     });
                 }
                 Self {
+                    index: state.index,
                     guests,
                     ephemeral_guests,
                     groups: Vec::from_iter(state.groups().map(|it| it.1.spec.name.to_string())),

@@ -159,7 +159,7 @@ impl History {
     /// Deletes all that the tool shows. The pools must then have only `own_datasets`, which a new board has too.
     fn delete_everything(&mut self, own_datasets: &[String]) -> Outcome {
         let owner = &mut self.owner;
-        events::end_fault(owner);
+        events::end_faults(owner);
         owner.settle()?;
         let facts = Facts::read();
         for service in &facts.services {
@@ -179,6 +179,7 @@ impl History {
                 |it: &serde_json::Value, key: &str| it[key].as_str().unwrap_or_default().to_owned();
             for volume in list(&disk["volumes"]) {
                 let (volume, board) = (name(volume, "name"), name(disk, "board"));
+                owner.oracle.give_up(&volume);
                 owner.request(&format!("volume remove {volume} --board {board}"), true)?;
             }
         }

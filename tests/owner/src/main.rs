@@ -18,6 +18,7 @@ mod owner;
 mod rack;
 mod steps;
 mod terminal;
+mod trail;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;

@@ -1,22 +1,24 @@
 //! What the volumes must hold. The oracle reads the disks, and trusts no answer of the product.
 //!
-//! Guests write a *stamp*, a number that no other write has, into the first sector of each volume.
+//! Guests write a *stamp*, a number that no other write has, into the first sector of each volume, and leave a
+//! [trail](crate::trail) in the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use test_boards::{Drive, Io};
+use test_boards::{Drive, Io, PageCache};
 
 use crate::facts::{Facts, Guest, Volume};
 use crate::rack::{self, BOARD_NAMES};
+use crate::trail::Trails;
 
 pub type Stamp = u64;
 /// The stamp of an empty volume.
 pub const NO_STAMP: Stamp = 0;
 /// What a volume holds that was made from `seed.img`, until its guest writes.
 pub const IMAGE_STAMP: Stamp = 1;
-const SECTOR_BYTES: usize = 512;
+pub const SECTOR_BYTES: usize = 512;
 
 /// The stamps that each volume may hold, by its name. There are several after a write or a rollback that was cut short.
 pub type Contents = BTreeMap<String, BTreeSet<Stamp>>;
@@ -25,6 +27,7 @@ pub type Contents = BTreeMap<String, BTreeSet<Stamp>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
     FlushedWritesAreKept,
+    KeptVolumesStay,
     WellMeansAllCopies,
     WellMeansProgress,
     LostCopiesAreRebuilt,
@@ -65,7 +68,7 @@ pub fn sector_with(stamp: Stamp) -> Vec<u8> {
     sector
 }
 
-fn stamp_in(sector: &[u8]) -> Stamp {
+pub fn stamp_in(sector: &[u8]) -> Stamp {
     Stamp::from_le_bytes(*sector.first_chunk().expect("a whole sector"))
 }
 
@@ -96,6 +99,9 @@ fn ask(drive: Drive, io: Io, timeout: Duration) -> Option<Result<Vec<u8>, u8>> {
 pub struct Oracle {
     contents: Contents,
     last_stamp: Stamp,
+    trails: Trails,
+    /// The volumes that were seen whole, and that the owner has not given up since. Those with trails map to true.
+    existing: BTreeMap<String, bool>,
 }
 
 impl Oracle {
@@ -103,6 +109,8 @@ impl Oracle {
         Self {
             contents: Contents::new(),
             last_stamp: IMAGE_STAMP,
+            trails: Trails::default(),
+            existing: BTreeMap::new(),
         }
     }
 
@@ -141,9 +149,79 @@ impl Oracle {
 
     /// Whether a board's disk has the present contents of all volumes of a guest.
     pub fn is_current_on(&self, guest: &Guest, board: usize) -> bool {
-        guest.volumes.iter().all(|it| {
-            stamp_on(board, &it.name).is_some_and(|stamp| self.accepted(&it.name).contains(&stamp))
-        })
+        guest.volumes.iter().all(|it| self.holds(board, &it.name))
+    }
+
+    /// Whether a board is on, and has the present contents of a volume.
+    fn holds(&self, board: usize, volume: &str) -> bool {
+        stamp_on(board, volume).is_some_and(|it| self.accepted(volume).contains(&it))
+    }
+
+    /// The cluster's boards that do.
+    pub fn holders_of(&self, facts: &Facts, volume: &str) -> Vec<usize> {
+        let boards = facts.boards.iter().copied();
+        boards.filter(|it| self.holds(*it, volume)).collect()
+    }
+
+    /// The volumes that must exist although no guest has them.
+    pub fn kept_volumes(&self, facts: &Facts) -> Vec<String> {
+        let attached = || facts.guests.iter().flat_map(|it| &it.volumes);
+        let is_kept = |name: &&String| attached().all(|it| it.name != **name);
+        self.existing.keys().filter(is_kept).cloned().collect()
+    }
+
+    /// Whether a volume must exist, and was not made for a container.
+    pub fn has_trail(&self, volume: &str) -> bool {
+        self.existing.get(volume) == Some(&true)
+    }
+
+    /// The owner has ordered the loss of a volume, or caused it.
+    pub fn give_up(&mut self, volume: &str) {
+        self.existing.remove(volume);
+    }
+
+    /// Checks every byte of each guest's copies and of the kept volumes. The cluster must be well.
+    pub fn check_whole_volumes(&mut self, facts: &Facts) -> Result<(), Violation> {
+        for guest in &facts.guests {
+            for volume in &guest.volumes {
+                self.existing.insert(volume.name.clone(), volume.has_trail);
+                let mut boards = guest.boards.iter();
+                boards.try_for_each(|it| self.check_whole_copy(*it, &volume.name))?;
+            }
+        }
+        for name in self.kept_volumes(facts) {
+            let holders = self.holders_of(facts, &name);
+            // A copy whose resync was interrupted may have the right first sector.
+            let results = holders.iter().map(|it| self.check_whole_copy(*it, &name));
+            results.reduce(Result::or).unwrap_or_else(|| {
+                let accepted = self.accepted(&name);
+                Rule::KeptVolumesStay.broken(format!("no board has {name} with {accepted:?}"))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn check_whole_copy(&self, board: usize, volume: &str) -> Result<(), Violation> {
+        let what = format!("{volume} on {}", BOARD_NAMES[board]);
+        if !self.has_trail(volume) {
+            return Ok(());
+        }
+        match rack::with(|it| it.boards.read(board, volume, usize::MAX)) {
+            Ok(bytes) => self.check_image(&what, volume, &bytes),
+            Err(error) => Rule::FlushedWritesAreKept.broken(format!("{what}: {error}")),
+        }
+    }
+
+    /// Checks that `image` is the whole present contents of a volume with a trail.
+    pub fn check_image(&self, what: &str, volume: &str, image: &[u8]) -> Result<(), Violation> {
+        let (stamp, accepted) = (stamp_in(image), self.accepted(volume));
+        Rule::FlushedWritesAreKept.ensure(accepted.contains(&stamp), || {
+            format!("{what} has {stamp} instead of {accepted:?}")
+        })?;
+        match self.trails.find_mistake(image) {
+            Some(mistake) => Rule::FlushedWritesAreKept.broken(format!("{what}: {mistake}")),
+            None => Ok(()),
+        }
     }
 
     /// Those of a guest's boards that are on, and have its present contents.
@@ -179,30 +257,20 @@ impl Oracle {
         const TIMEOUT: Duration = Duration::from_secs(30);
         let is_running = |it: &&Guest| rack::with(|rack| rack.boards.owner(&it.name).is_some());
         let mut flushes = Vec::new();
-        for volume in guests.iter().filter(is_running).flat_map(|it| &it.volumes) {
-            self.last_stamp += 1;
-            let written: Contents = [(volume.name.clone(), [self.last_stamp].into())].into();
-            self.allow(&written);
-            let write = ask(
-                volume.drive,
-                Io::Write(0, sector_with(self.last_stamp)),
-                TIMEOUT,
-            );
-            flushes.extend(
-                write
-                    .is_some_and(|it| it.is_ok())
-                    .then_some((volume, written)),
-            );
+        let running = guests.iter().filter(is_running);
+        for (guest, volume) in running.flat_map(|it| it.volumes.iter().map(move |own| (it, own))) {
+            let stamp = self.read_and_write(&guest.name, volume, TIMEOUT)?;
+            flushes.extend(stamp.map(|it| (volume, it)));
         }
         let tickets = Vec::from_iter(flushes.iter().map(|it| it.0.drive.start(Io::Flush)));
         hiccup();
-        for ((volume, written), ticket) in flushes.iter().zip(tickets) {
+        for ((volume, stamp), ticket) in flushes.iter().zip(tickets) {
             rack::with(|it| it.boards.wait(TIMEOUT, |_| ticket.answer().is_some()));
             let answer = ticket.answer();
             Rule::HiccupsOnlyPause.ensure(matches!(answer, Some(Ok(_))), || {
                 format!("a flush of {} has got {answer:?}", volume.name)
             })?;
-            self.expect(written);
+            self.note_flush(volume, *stamp);
         }
         Ok(())
     }
@@ -220,28 +288,82 @@ impl Oracle {
         timeout: Duration,
     ) -> Result<bool, Violation> {
         for volume in disks {
-            let request = |io| match ask(volume.drive, io, timeout) {
-                Some(Err(status)) => Rule::FlushedWritesAreKept
-                    .broken(format!("{guest} got status {status} from {}", volume.name)),
-                answer => Ok(answer.and_then(Result::ok)),
-            };
-            let Some(sector) = request(Io::Read(0, SECTOR_BYTES))? else {
+            let Some(stamp) = self.read_and_write(guest, volume, timeout)? else {
                 return Ok(false);
             };
-            let (found, accepted) = (stamp_in(&sector), self.accepted(&volume.name));
-            Rule::FlushedWritesAreKept.ensure(accepted.contains(&found), || {
-                let volume = &volume.name;
-                format!("{guest} read {found} from {volume} instead of {accepted:?}")
-            })?;
-            self.last_stamp += 1;
-            let written = [(volume.name.clone(), [self.last_stamp].into())].into();
-            self.allow(&written);
-            let write = Io::Write(0, sector_with(self.last_stamp));
-            if request(write)?.is_none() || request(Io::Flush)?.is_none() {
+            if request(guest, volume, Io::Flush, timeout)?.is_none() {
                 return Ok(false);
             }
-            self.expect(&written);
+            self.note_flush(volume, stamp);
         }
         Ok(true)
     }
+
+    /// Has a guest check a volume's stamp, and write a new one. Returns that, or `None` if the guest gets stuck.
+    fn read_and_write(
+        &mut self,
+        guest: &str,
+        volume: &Volume,
+        timeout: Duration,
+    ) -> Result<Option<Stamp>, Violation> {
+        let Some(sector) = request(guest, volume, Io::Read(0, SECTOR_BYTES), timeout)? else {
+            return Ok(None);
+        };
+        let (found, accepted) = (stamp_in(&sector), self.accepted(&volume.name));
+        Rule::FlushedWritesAreKept.ensure(accepted.contains(&found), || {
+            let volume = &volume.name;
+            format!("{guest} read {found} from {volume} instead of {accepted:?}")
+        })?;
+        self.last_stamp += 1;
+        let stamp = self.last_stamp;
+        self.allow(&[(volume.name.clone(), [stamp].into())].into());
+        let own_sector = volume.has_trail.then(|| self.trails.begin(stamp, found));
+        for sector in own_sector.into_iter().chain([0]) {
+            if request(
+                guest,
+                volume,
+                Io::Write(sector, sector_with(stamp)),
+                timeout,
+            )?
+            .is_none()
+            {
+                return Ok(None);
+            }
+        }
+        Ok(Some(stamp))
+    }
+
+    /// Gives a container a stamp that it writes to its volume only when it is asked to shut down.
+    pub fn cache_write(&mut self, guest: &Guest) -> Contents {
+        self.last_stamp += 1;
+        let (volume, write) = (
+            &guest.volumes[0],
+            Io::Write(0, sector_with(self.last_stamp)),
+        );
+        let cache = PageCache::new(volume.drive, write);
+        rack::with(|it| it.boards.page_cache = Some(cache));
+        let written = [(volume.name.clone(), [self.last_stamp].into())].into();
+        self.allow(&written);
+        written
+    }
+
+    fn note_flush(&mut self, volume: &Volume, stamp: Stamp) {
+        self.trails.note_flush(stamp);
+        self.expect(&[(volume.name.clone(), [stamp].into())].into());
+    }
+}
+
+/// Like [`ask`], for a request that must not fail.
+fn request(
+    guest: &str,
+    volume: &Volume,
+    io: Io,
+    timeout: Duration,
+) -> Result<Option<Vec<u8>>, Violation> {
+    ask(volume.drive, io, timeout)
+        .transpose()
+        .or_else(|status| {
+            Rule::FlushedWritesAreKept
+                .broken(format!("{guest} got status {status} from {}", volume.name))
+        })
 }

@@ -49,11 +49,20 @@ pub fn require(condition: bool) -> Outcome {
     condition.then_some(()).ok_or(Stop::Inapplicable)
 }
 
-/// A fault that lasts until a later step ends it. There is one at a time.
+/// A fault that lasts until a later step ends it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    Off { board: usize, is_long: bool },
-    Full { board: usize },
+pub struct Fault {
+    pub board: usize,
+    pub kind: FaultKind,
+    /// The cluster was not well when it began, so its board may have the only current copy of a guest.
+    pub is_untimely: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FaultKind {
+    Off,
+    OffForLong,
+    Full,
 }
 
 /// What is known about the step in progress.
@@ -81,8 +90,9 @@ pub struct Owner {
     pub oracle: Oracle,
     pub pairs: Pairs,
     pub step: Step,
-    pub fault: Option<Fault>,
-    /// Nothing has happened since the cluster was last found well, or had reacted to its `fault`.
+    /// They are on different boards.
+    pub faults: Vec<Fault>,
+    /// Nothing has happened since the cluster was last found well, or had reacted to its `faults`.
     pub is_settled: bool,
     /// An `apply` has left volumes for a later one to create.
     must_apply_again: bool,
@@ -94,10 +104,12 @@ pub struct Owner {
     pub has_template: bool,
     /// An image of each board's card from some earlier time.
     pub old_cards: BTreeMap<usize, FakeDisk>,
+    /// The boards that have got theirs back.
+    pub restored_cards: BTreeSet<usize>,
     /// The contents of guests' snapshots, backups and saved files, by the guest and the snapshot's name.
     pub kept: BTreeMap<(Mac, String), Contents>,
-    /// The name of a guest that was deleted with its volumes, which the next new guest takes.
-    pub freed_name: Option<String>,
+    /// The name of a guest that was deleted, which the next new guest takes, and whether its volume was kept.
+    pub freed_name: Option<(String, bool)>,
     /// How often each guest that has no reason to reboot has booted.
     boots: BTreeMap<Mac, u32>,
     names_used: u32,
@@ -127,7 +139,7 @@ impl Owner {
             oracle: Oracle::new(),
             pairs: Pairs::default(),
             step: Step::default(),
-            fault: None,
+            faults: Vec::new(),
             is_settled: false,
             must_apply_again: false,
             has_unapplied_edit: false,
@@ -135,6 +147,7 @@ impl Owner {
             has_backups,
             has_template: false,
             old_cards: BTreeMap::new(),
+            restored_cards: BTreeSet::new(),
             kept: BTreeMap::new(),
             freed_name: None,
             boots: BTreeMap::new(),
@@ -169,31 +182,30 @@ impl Owner {
 
     /// The boards that are on, and have space.
     pub fn usable_boards(&self) -> Vec<usize> {
-        let is_faulty = |it: &usize| match self.fault {
-            Some(Fault::Off { board, .. } | Fault::Full { board }) => board == *it,
-            None => false,
-        };
-        let boards = Facts::read().boards.into_iter();
-        boards.filter(|it| !is_faulty(it)).collect()
+        let is_sound = |board: &usize| self.faults.iter().all(|it| it.board != *board);
+        Facts::read().boards.into_iter().filter(is_sound).collect()
     }
 
-    /// Whether the fault, if there is one, leaves a guest a copy to run on, and space to write.
+    /// The boards that are switched off until a later step.
+    pub fn boards_off(&self) -> Vec<usize> {
+        let off = self.faults.iter().filter(|it| it.kind != FaultKind::Full);
+        off.map(|it| it.board).collect()
+    }
+
+    /// Whether the faults leave a guest a copy to run on, and space to write.
     pub fn can_carry(&self, guest: &Guest) -> bool {
-        match self.fault {
-            // After an outage, a guest waits for its board during `rejoin_grace`.
-            Some(Fault::Off { board, .. }) => {
-                guest.owner != Some(board) && !self.oracle.holders(guest).is_empty()
+        self.faults.iter().all(|fault| {
+            if fault.kind == FaultKind::Full || fault.is_untimely {
+                return !guest.boards.contains(&fault.board);
             }
-            Some(Fault::Full { board }) => !guest.boards.contains(&board),
-            None => true,
-        }
+            // After an outage, a guest waits for its board during `rejoin_grace`.
+            guest.owner != Some(fault.board) && !self.oracle.holders(guest).is_empty()
+        })
     }
 
-    /// Whether the product has no excuse for failing.
+    /// Whether the cluster has settled and has a quorum, and nothing has disturbed this step.
     pub fn is_calm(&self) -> bool {
-        let (voters, on) = (Facts::read().voters, rack::with(|it| it.boards_on()));
-        let present = voters.iter().filter(|it| on.contains(it)).count();
-        self.is_settled && !self.step.is_disturbed && 2 * present > voters.len()
+        self.is_settled && !self.step.is_disturbed && Facts::read().has_quorum()
     }
 
     pub fn allow_reboot(&mut self, guest: &Guest) {
@@ -249,9 +261,10 @@ impl Owner {
             }
             outcome = self.terminal.run(line);
             if outcome.as_ref().is_err_and(|it| it.message == message) {
-                Rule::AdviceLeadsSomewhere.ensure(!followed.all || self.fault.is_some(), || {
-                    format!("`hearth {line}` is refused again after its advice: {message}")
-                })?;
+                Rule::AdviceLeadsSomewhere
+                    .ensure(!followed.all || !self.faults.is_empty(), || {
+                        format!("`hearth {line}` is refused again after its advice: {message}")
+                    })?;
                 break;
             }
         }
@@ -265,20 +278,21 @@ impl Owner {
 
     /// Notes the states in which this step has made a request.
     pub fn count_pairs(&mut self, mishap: Option<Mishap>) {
-        let fault = self.fault.map(|it| match it {
-            Fault::Off { is_long: true, .. } => State::BoardOffForLong,
-            Fault::Off { .. } => State::BoardOff,
-            Fault::Full { .. } => State::FullPool,
+        let faults = self.faults.iter().map(|it| match it.kind {
+            FaultKind::OffForLong => State::BoardOffForLong,
+            FaultKind::Off => State::BoardOff,
+            FaultKind::Full => State::FullPool,
         });
+        let several = (self.faults.len() > 1).then_some(State::TwoFaults);
         let mishap = mishap.map(|it| match it {
             Mishap::CtrlC => State::CtrlC,
             Mishap::PowerCut => State::PowerCut,
             Mishap::Outage => State::Outage,
         });
         let step = &self.step;
-        for state in [fault, mishap, step.aftermath, step.guest_state] {
-            self.pairs.extend(state.map(|it| (step.kind.into(), it)));
-        }
+        let others = [several, mishap, step.aftermath, step.guest_state];
+        let states = faults.chain(others.into_iter().flatten());
+        self.pairs.extend(states.map(|it| (step.kind.into(), it)));
     }
 
     /// Checks that a request which has succeeded has done to a guest what it said.
@@ -291,7 +305,7 @@ impl Owner {
     /// Applies the file. If that succeeds, a second `apply` must have nothing to do but wait for guests' next starts.
     pub fn apply(&mut self, restart: bool, is_possible: bool) -> Outcome<bool> {
         let option = if restart { " --restart" } else { "" };
-        let is_possible = is_possible && !(self.has_unapplied_edit && self.fault.is_some());
+        let is_possible = is_possible && !(self.has_unapplied_edit && !self.faults.is_empty());
         let line = format!("apply {START_TIMEOUT}{option}");
         let is_waiting = |it: &Guest| it.is_wanted && it.owner.is_none();
         let waiting = Facts::read().guests.into_iter().filter(is_waiting);
@@ -328,8 +342,8 @@ impl Owner {
             // The boards may have replaced the copy of one that is off meanwhile, without the pending volumes.
             let has_moved =
                 |(mac, boards): &(Mac, Vec<usize>)| before.get(mac).is_some_and(|it| it != boards);
-            let is_copy_replaced = matches!(self.fault, Some(Fault::Off { .. }))
-                && boards_of_guests().iter().any(has_moved);
+            let is_copy_replaced =
+                !self.boards_off().is_empty() && boards_of_guests().iter().any(has_moved);
             let changes = changes.filter(|it| !is_copy_replaced || it["kind"] != "volume");
             let changes = Vec::from_iter(changes.map(|it| it["change"].to_string()));
             Rule::RequestsKeepTheirWord.ensure(changes.is_empty(), || {
@@ -365,7 +379,7 @@ impl Owner {
 
     /// Lets the cluster get well, or react to its fault, and then checks all that has to hold.
     pub fn settle(&mut self) -> Result<(), Violation> {
-        if self.fault.is_none() {
+        if self.faults.is_empty() {
             self.wait_until_well()?;
             if std::mem::take(&mut self.must_apply_again) {
                 self.add_missing_templates();
@@ -378,7 +392,7 @@ impl Owner {
             rack::sleep(REACTION);
         }
         for guest in &Facts::read().guests {
-            if self.fault.is_none() && guest.is_wanted {
+            if self.faults.is_empty() && guest.is_wanted {
                 let has_answered = self.oracle.exercise(guest, IO_TIMEOUT)?;
                 Rule::WellMeansProgress.ensure(has_answered, || {
                     format!("the cluster is well, but the disk of {} hangs", guest.name)
@@ -388,9 +402,12 @@ impl Owner {
             }
         }
         // The owner of a guest that has just started may have found out only now that a copy needs a resync.
-        if self.fault.is_none() && self.oracle.check_copies(&Facts::read()).is_err() {
+        if self.faults.is_empty() && self.oracle.check_copies(&Facts::read()).is_err() {
             self.wait_until_well()?;
             self.oracle.check_copies(&Facts::read())?;
+        }
+        if self.faults.is_empty() {
+            self.oracle.check_whole_volumes(&Facts::read())?;
         }
         self.check_boots()?;
         self.is_settled = true;
@@ -458,7 +475,7 @@ impl Owner {
     }
 
     fn check_boots(&mut self) -> Result<(), Violation> {
-        let before = std::mem::take(&mut self.boots);
+        let (before, has_quorum) = (std::mem::take(&mut self.boots), Facts::read().has_quorum());
         for guest in Facts::read().guests {
             if let Some(boots) = before.get(&guest.mac) {
                 Rule::NoNeedlessReboot
@@ -470,7 +487,9 @@ impl Owner {
             let is_owner_on = guest
                 .owner
                 .is_some_and(|board| rack::with(|it| it.boards.is_on(board)));
-            if is_owner_on && guest.boots() > 0 && self.can_carry(&guest) {
+            // Without a quorum, the guests of a board that has rebooted have yet to start again.
+            let is_up = has_quorum || before.contains_key(&guest.mac);
+            if is_owner_on && is_up && guest.boots() > 0 && self.can_carry(&guest) {
                 self.boots.insert(guest.mac, guest.boots());
             }
         }

@@ -4,10 +4,9 @@ use std::process::Command;
 
 /// Seeds whose histories keep every rule. Choose new ones after a change to the kinds of step or their weights.
 ///
-/// In 14 a configuration is pulled before the first `apply`, and in 21 a guest fails over with a pending disk. In the
-/// last three, a command follows a long stall of the only voter's disk, the balancer moves a guest just before
-/// `migrate` asks for that, and a copy's move ends during `board remove`.
-const SEEDS: [u32; 9] = [5, 6, 9, 14, 18, 21, 882_131_774, 238_704_033, 53_629_811];
+/// In the last four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy
+/// beside a new one, or has old copies while its current one is away.
+const SEEDS: [u32; 9] = [5, 6, 9, 14, 18, 1_005, 1_014, 5_008, 5_079];
 
 #[test]
 fn fixed_histories_break_no_rule() {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::data::note_copies;
-use crate::facts::Facts;
+use crate::facts::{Facts, Guest};
 use crate::oracle::Rule;
-use crate::owner::{Fault, Outcome, Owner, require};
+use crate::owner::{Outcome, Owner, require};
 use crate::rack::{self, BOARD_NAMES};
 
 const MAX_BOARDS: usize = 3;
@@ -23,7 +23,7 @@ pub fn add(owner: &mut Owner) -> Outcome {
         "board add {name} --address 10.7.0.{}/24 --timeout 60{option}",
         board + 1
     );
-    let is_added = owner.request(&line, owner.fault.is_none())?;
+    let is_added = owner.request(&line, owner.faults.is_empty())?;
     let is_member = Facts::read().boards.contains(&board);
     Rule::RequestsKeepTheirWord
         .ensure(is_member || !is_added, || format!("{name} is not a member"))?;
@@ -35,7 +35,7 @@ pub fn add(owner: &mut Owner) -> Outcome {
 
 /// Ends the fault, and repeats a command that has stopped halfway, as that advises.
 fn finish_later(owner: &mut Owner, line: &str) -> Outcome {
-    super::events::end_fault(owner);
+    super::events::end_faults(owner);
     rack::sleep(Duration::from_secs(20));
     match owner.request(line, false)? {
         true => Ok(()),
@@ -51,8 +51,17 @@ pub fn remove(owner: &mut Owner) -> Outcome {
     let board = owner.pick(facts.boards.iter().copied())?;
     let name = BOARD_NAMES[board];
     let is_possible =
-        owner.fault.is_none() && facts.guests.iter().all(|it| !it.has_pending_changes);
+        owner.faults.is_empty() && facts.guests.iter().all(|it| !it.has_pending_changes);
     let line = format!("board remove {name}");
+    // The owner reads the plan, and agrees to lose the kept volumes that it names.
+    let plan = owner.terminal.ask(&format!("{line} --dry-run"));
+    let plan = plan.map(|it| it.to_string());
+    for volume in owner.oracle.kept_volumes(&facts) {
+        let is_unnamed = |plan: &String| !plan.contains(&format!("volume {volume} "));
+        if !plan.as_ref().is_ok_and(is_unnamed) {
+            owner.oracle.give_up(&volume);
+        }
+    }
     let is_removed = owner.request(&line, is_possible)?;
     if !is_removed && !crate::folder::has("board", name) && Facts::read().boards.contains(&board) {
         finish_later(owner, &line)?;
@@ -65,9 +74,7 @@ pub fn remove(owner: &mut Owner) -> Outcome {
             .terminal
             .record(format!("{name} is switched off for good"));
         rack::with(|it| it.boards.turn_off(board));
-        owner
-            .fault
-            .take_if(|(Fault::Off { board: it, .. } | Fault::Full { board: it })| *it == board);
+        owner.faults.retain(|it| it.board != board);
     }
     facts.guests.iter().for_each(|it| note_copies(&it.name));
     Ok(())
@@ -94,14 +101,22 @@ pub fn balance(owner: &mut Owner) -> Outcome {
 fn restart_all(owner: &mut Owner, line: &str) -> Outcome<bool> {
     // The plan names these reboots. A container may not fit on another board.
     let is_small = Facts::read().boards.len() < MAX_BOARDS;
-    owner.allow_reboots_if(|it| is_small || it.copies() == 1 || it.is_container);
-    owner.request(line, owner.fault.is_none())
+    let usable = owner.usable_boards();
+    let is_stuck = |it: &Guest| {
+        it.boards
+            .iter()
+            .filter(|board| usable.contains(board))
+            .count()
+            < 2
+    };
+    owner.allow_reboots_if(|it| is_small || is_stuck(it) || it.is_container);
+    owner.request(line, owner.faults.is_empty())
 }
 
 pub fn upgrade(owner: &mut Owner) -> Outcome {
     if !restart_all(owner, "upgrade --all")? {
         // An upgrade that has stopped halfway leaves the boards with different packages.
-        super::events::end_fault(owner);
+        super::events::end_faults(owner);
     }
     Ok(())
 }
@@ -113,7 +128,7 @@ pub fn renew_key(owner: &mut Owner) -> Outcome {
     if !restart_all(owner, "upgrade")? {
         finish_later(owner, "upgrade")?;
     }
-    if !owner.request("key done", owner.fault.is_none())? {
+    if !owner.request("key done", owner.faults.is_empty())? {
         finish_later(owner, "upgrade")?;
         finish_later(owner, "key done")?;
     }

@@ -3,7 +3,7 @@
 use toml_edit::value;
 
 use super::data::go_back;
-use super::guests::{expect_progress, expect_shutdown};
+use super::guests::{expect_progress, expect_shutdown, with_cached_write};
 use crate::facts::{Facts, Guest};
 use crate::folder::{self, APP_VERSIONS};
 use crate::oracle::{Rule, stamp_on};
@@ -23,10 +23,12 @@ fn name_image(guest: &str, version: u8) {
 }
 
 pub fn update(owner: &mut Owner) -> Outcome {
-    let guest = owner.pick_guest(|it| it.is_container)?;
+    let mut guest = owner.pick_guest(|it| it.is_container)?;
     let version = owner.pick(APP_VERSIONS)?;
     if folder::is_compose(&guest.name) {
         use_project(owner, &guest)?;
+        // The advice may have been to start it.
+        guest = Facts::read().guest(&guest.name).cloned().unwrap_or(guest);
     }
     let line = format!(
         "guest update {} --container {}",
@@ -75,7 +77,11 @@ fn try_image(
     let exits = is_broken.then(|| (folder::app_image(version).digest(), 1));
     rack::with(|it| it.boards.init.exits.extend(exits));
     owner.allow_reboot(guest);
-    let outcome = request(owner, is_new && !is_broken && owner.fault.is_none());
+    let is_possible = is_new && !is_broken && owner.faults.is_empty();
+    let outcome = match is_new {
+        true => with_cached_write(owner, guest, |it| request(it, is_possible)),
+        false => request(owner, is_possible),
+    };
     rack::with(|it| it.boards.init.exits.clear());
     let is_updated = outcome?;
     // An edit whose `apply` was disturbed would otherwise update the guest in some later step.
@@ -107,7 +113,7 @@ pub fn update_init(owner: &mut Owner) -> Outcome {
     owner.allow_reboot(&guest);
     if owner.request(
         &format!("guest update {name} --init-only"),
-        owner.fault.is_none(),
+        owner.faults.is_empty(),
     )? {
         owner.expect(name, "has another init, and the same image", |it| {
             it.init != guest.init && it.image == guest.image
@@ -138,7 +144,7 @@ fn expect_snapshot(owner: &Owner, guest: &Guest) -> Outcome {
 /// Checks the snapshot of an update. Sometimes the new container then writes, and the owner goes back.
 fn expect_way_back(owner: &mut Owner, guest: &Guest) -> Outcome {
     expect_snapshot(owner, guest)?;
-    if !owner.is_calm() || owner.fault.is_some() || owner.dice.bool() {
+    if !owner.is_calm() || !owner.faults.is_empty() || owner.dice.bool() {
         return Ok(());
     }
     let (name, contents) = (&guest.name, owner.oracle.contents_of(guest));
@@ -160,20 +166,22 @@ fn expect_way_back(owner: &mut Owner, guest: &Guest) -> Outcome {
 }
 
 fn use_project(owner: &mut Owner, guest: &Guest) -> Outcome {
-    let is_possible = guest.owner.is_some() && owner.fault.is_none();
+    let is_possible = guest.owner.is_some() && owner.faults.is_empty();
+    // The rig's init knows a guest by the name with which it has booted.
+    let projects = || rack::with(|it| it.boards.init.compose.projects.len());
     for (verb, has_project) in [
         ("up ./shop", true),
         ("restart shop", true),
         ("down shop", false),
     ] {
+        let before = projects();
         if !owner.request(&format!("compose {} {verb}", guest.name), is_possible)? {
             break;
         }
-        let key = (guest.name.clone(), "shop".into());
-        let is_present = rack::with(|it| it.boards.init.compose.projects.contains_key(&key));
-        Rule::RequestsKeepTheirWord.ensure(is_present == has_project, || {
-            format!("`compose {verb}` had no effect")
-        })?;
+        let now = projects();
+        let has_effect = if has_project { now > 0 } else { now < before };
+        Rule::RequestsKeepTheirWord
+            .ensure(has_effect, || format!("`compose {verb}` had no effect"))?;
     }
     Ok(())
 }

@@ -2,11 +2,13 @@
 
 use toml_edit::{Table, value};
 
-use super::guests::{MAX_GUESTS, change_by_file, delete_with, expect_progress, expect_shutdown};
+use super::guests::{
+    MAX_GUESTS, change_by_file, delete_with, expect_progress, expect_shutdown, free_name,
+};
 use crate::facts::{Facts, Guest};
 use crate::folder;
 use crate::oracle::{Contents, IMAGE_STAMP, Rule, sector_with, stamp_on};
-use crate::owner::{Fault, Outcome, Owner, require};
+use crate::owner::{Outcome, Owner, require};
 use crate::rack::{self, BOARD_NAMES};
 
 /// The names under which [`Owner::kept`] has a guest's newest backup and its saved file. No snapshot can have them.
@@ -36,7 +38,7 @@ pub fn set_copies(owner: &mut Owner) -> Outcome {
         "volume copies {} {copies} --timeout 60",
         guest.first_volume()
     );
-    if owner.request(&line, owner.fault.is_none() && !guest.has_pending_changes)? {
+    if owner.request(&line, owner.faults.is_empty() && !guest.has_pending_changes)? {
         owner.expect(name, "has that many copies", |it| it.copies() == copies)?;
     }
     note_copies(name);
@@ -47,7 +49,7 @@ pub fn set_copies_by_file(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| folder::has("guest", &it.name))?;
     let (name, copies) = (&guest.name, other_copies(owner, &guest)?);
     let edit = |table: &mut Table| folder::set_copies(table, copies);
-    let is_possible = owner.fault.is_none() && copies > 1 && !guest.has_pending_changes;
+    let is_possible = owner.faults.is_empty() && copies > 1 && !guest.has_pending_changes;
     if !change_by_file(
         owner,
         &guest,
@@ -71,12 +73,14 @@ pub fn move_copy(owner: &mut Owner) -> Outcome {
         .any(|it| !guest.boards.contains(it));
     let mut line = format!("volume move {} --timeout 60", guest.name);
     // Unless a copy is clearly the least valuable, the command asks which one to drop.
-    if guest.owner.is_none() && owner.fault.is_none() {
+    if guest.owner.is_none() && owner.faults.is_empty() {
         line += &format!(" --from {}", BOARD_NAMES[owner.pick(guest.boards.clone())?]);
     }
     // The boards may give the spare board the copy of one that is off, even while the command looks at them.
-    let is_vacant =
-        matches!(owner.fault, Some(Fault::Off { board, .. }) if guest.boards.contains(&board));
+    let is_vacant = owner
+        .boards_off()
+        .iter()
+        .any(|it| guest.boards.contains(it));
     let is_possible = has_spare && owner.can_carry(&guest);
     if owner.request(&line, is_possible && !is_vacant)? && owner.is_calm() {
         owner.expect(&guest.name, "has a copy on another board", |it| {
@@ -96,7 +100,7 @@ pub fn force(owner: &mut Owner) -> Outcome {
     let board = BOARD_NAMES[owner.pick(holders)?];
     let line = format!("volume force {} --board {board}", guest.name);
     owner
-        .request(&line, !guest.is_wanted && owner.fault.is_none())
+        .request(&line, !guest.is_wanted && owner.faults.is_empty())
         .map(drop)
 }
 
@@ -146,7 +150,7 @@ pub fn grow_by_file(owner: &mut Owner) -> Outcome {
 pub fn check(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| !it.is_container)?;
     let line = format!("volume check {} --timeout 60", guest.first_volume());
-    owner.request(&line, owner.fault.is_none()).map(drop)
+    owner.request(&line, owner.faults.is_empty()).map(drop)
 }
 
 pub fn export(owner: &mut Owner) -> Outcome {
@@ -162,14 +166,10 @@ pub fn export(owner: &mut Owner) -> Outcome {
 /// Checks that `out.img` has the present contents of a guest's first volume.
 fn expect_export(owner: &Owner, guest: &Guest) -> Outcome {
     let image = std::fs::read("out.img").expect("the file was written");
-    let stamp = u64::from_le_bytes(*image.first_chunk().expect("a whole volume"));
     let volume = guest.first_volume();
-    let accepted = &owner.oracle.contents_of(guest)[volume];
-    Ok(
-        Rule::FlushedWritesAreKept.ensure(accepted.contains(&stamp), || {
-            format!("the export of {volume} has {stamp} instead of {accepted:?}")
-        })?,
-    )
+    Ok(owner
+        .oracle
+        .check_image(&format!("the export of {volume}"), volume, &image)?)
 }
 
 /// Takes a volume that no guest has through its life.
@@ -211,7 +211,7 @@ pub fn adopt_foreign_volume(owner: &mut Owner) -> Outcome {
 /// Deletes a guest without its volumes, and exports the first one.
 pub fn use_kept_volume(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| !it.is_container)?;
-    let (volume, is_possible) = (guest.first_volume(), owner.fault.is_none());
+    let (volume, is_possible) = (guest.first_volume(), owner.faults.is_empty());
     if !delete_with(owner, &guest, "")? {
         return Ok(());
     }
@@ -219,11 +219,14 @@ pub fn use_kept_volume(owner: &mut Owner) -> Outcome {
     if owner.request(&line, is_possible)? {
         expect_export(owner, &guest)?;
     }
+    if owner.oracle.has_trail(volume) {
+        free_name(owner, &guest);
+    }
     Ok(())
 }
 
 pub fn add_template(owner: &mut Owner) -> Outcome {
-    owner.has_template |= owner.request("image add base seed.img", owner.fault.is_none())?;
+    owner.has_template |= owner.request("image add base seed.img", owner.faults.is_empty())?;
     Ok(())
 }
 
@@ -233,7 +236,7 @@ pub fn delete_template(owner: &mut Owner) -> Outcome {
         format!("image add {name} seed.img"),
         format!("image delete {name}"),
     ] {
-        owner.request(&line, owner.fault.is_none())?;
+        owner.request(&line, owner.faults.is_empty())?;
     }
     Ok(())
 }
@@ -350,7 +353,7 @@ pub fn back_up(owner: &mut Owner) -> Outcome {
 pub fn restore_backup(owner: &mut Owner) -> Outcome {
     let (guest, _, contents) = pick_kept(owner, |it| it == BACKUP)?;
     let line = format!("backup restore {}", guest.name);
-    go_back(owner, &guest, &contents, &line, owner.fault.is_none()).map(drop)
+    go_back(owner, &guest, &contents, &line, owner.faults.is_empty()).map(drop)
 }
 
 /// Restores a backup as a further guest. That has the original's secrets, so it may boot only with `--start`.
@@ -362,7 +365,7 @@ pub fn restore_copy(owner: &mut Owner) -> Outcome {
     let (name, starts) = (owner.new_name("copy"), owner.dice.bool());
     let option = if starts { " --start" } else { "" };
     let line = format!("backup restore {} --as {name}{option}", original.name);
-    let is_possible = owner.fault.is_none() && !original.has_pending_changes;
+    let is_possible = owner.faults.is_empty() && !original.has_pending_changes;
     let is_restored = owner.request(&line, is_possible)?;
     if is_restored {
         owner.expect(&name, "is a guest of its own, and runs if asked to", |it| {

@@ -73,6 +73,7 @@ fn expect_fresh_disk(owner: &mut Owner, name: &str, mac: Mac) -> Outcome {
     let disks = [Volume {
         name: format!("{name}-disk"),
         drive: Drive::with_mac(mac, 0),
+        has_trail: false,
     }];
     owner
         .oracle

@@ -9,13 +9,16 @@ use crate::coverage::State;
 use crate::facts::Facts;
 use crate::folder::{self, REPLACE_AFTER_S};
 use crate::oracle::Rule;
-use crate::owner::{Fault, Outcome, Owner, require};
+use crate::owner::{Fault, FaultKind, Outcome, Owner, Stop, require};
 use crate::rack::{self, BOARD_NAMES, OUTAGE};
 
 /// How long the boards may take to rebuild a copy once it is due.
 const REBUILD: Duration = Duration::from_secs(40);
 /// How long the owner waits for boards to boot, before typing anything.
 const BOOT: Duration = Duration::from_secs(5);
+const MAX_FAULTS: usize = 2;
+/// A board that returns is in sync again after about so many log entries.
+const MAX_RECOVERY_ENTRIES: u64 = 8;
 const HICCUP_SECONDS: [u64; 5] = [1, 3, 3, 12, 50];
 
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +32,7 @@ enum Hiccup {
 /// Waits until the cluster is well, and chooses one of at least `min_boards` boards.
 fn pick_victim(owner: &mut Owner, min_boards: usize) -> Outcome<usize> {
     let boards = Facts::read().boards;
-    require(owner.fault.is_none() && boards.len() >= min_boards)?;
+    require(owner.faults.is_empty() && boards.len() >= min_boards)?;
     if !owner.is_settled {
         owner.settle()?;
     }
@@ -42,30 +45,46 @@ fn allow_reboots_without(owner: &mut Owner, board: usize) {
     owner.allow_reboots_if(|it| is_only_voter || it.owner == Some(board));
 }
 
-pub fn switch_off(owner: &mut Owner) -> Outcome {
-    let board = pick_victim(owner, 2)?;
-    allow_reboots_without(owner, board);
-    owner
-        .terminal
-        .record(format!("{} is switched off", BOARD_NAMES[board]));
-    rack::with(|it| it.boards.turn_off(board));
-    owner.fault = Some(Fault::Off {
+/// Begins a fault on a board that has none. The cluster may have another, or be busy with the last one.
+fn begin_fault(owner: &mut Owner, kind: FaultKind) -> Outcome {
+    require(owner.faults.len() < MAX_FAULTS)?;
+    let boards_on = Facts::read().boards.len() - owner.boards_off().len();
+    require(kind == FaultKind::Full || boards_on > 1)?;
+    let board = owner.pick(owner.usable_boards())?;
+    let name = BOARD_NAMES[board];
+    if kind == FaultKind::Full {
+        owner.allow_reboots_if(|it| it.boards.contains(&board));
+        owner
+            .terminal
+            .record(format!("the pool of {name} is filled"));
+        rack::with(|it| it.boards.fill(board, 1));
+    } else {
+        allow_reboots_without(owner, board);
+        owner.terminal.record(format!("{name} is switched off"));
+        rack::with(|it| it.boards.turn_off(board));
+    }
+    let is_untimely = !owner.is_settled || !owner.faults.is_empty();
+    owner.faults.push(Fault {
         board,
-        is_long: false,
+        kind,
+        is_untimely,
     });
     Ok(())
+}
+
+pub fn switch_off(owner: &mut Owner) -> Outcome {
+    begin_fault(owner, FaultKind::Off)
 }
 
 /// Leaves a board off for longer than `replace_after`. The others have to rebuild the copies that they have space for.
 pub fn leave_off(owner: &mut Owner) -> Outcome {
     let before = Facts::read();
-    switch_off(owner)?;
-    let Some(Fault::Off { is_long, .. }) = &mut owner.fault else {
-        unreachable!("a board was switched off");
-    };
-    *is_long = true;
+    begin_fault(owner, FaultKind::OffForLong)?;
     owner.terminal.record("a minute passes");
     rack::sleep(Duration::from_secs(REPLACE_AFTER_S.into()) + REBUILD);
+    if owner.faults.iter().any(|it| it.is_untimely) {
+        return Ok(());
+    }
     for guest in Facts::read().guests {
         // A second copy that was only a pending change cannot be made without the first.
         let had_copies = before.guest(&guest.name).is_some_and(|it| it.copies() > 1);
@@ -81,40 +100,54 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
 }
 
 pub fn fill_pool(owner: &mut Owner) -> Outcome {
-    let board = pick_victim(owner, 1)?;
-    owner.allow_reboots_if(|it| it.boards.contains(&board));
-    owner
-        .terminal
-        .record(format!("the pool of {} is filled", BOARD_NAMES[board]));
-    rack::with(|it| it.boards.fill(board, 1));
-    owner.fault = Some(Fault::Full { board });
-    Ok(())
+    begin_fault(owner, FaultKind::Full)
 }
 
 pub fn recover(owner: &mut Owner) -> Outcome {
-    require(owner.fault.is_some())?;
-    end_fault(owner);
+    let fault = owner.pick(owner.faults.clone())?;
+    end_fault(owner, fault);
     Ok(())
 }
 
-/// Switches the board on again, or frees its pool.
-pub fn end_fault(owner: &mut Owner) {
-    match owner.fault.take() {
-        Some(Fault::Off { board, .. }) => {
-            allow_reboots_without(owner, board);
-            owner
-                .terminal
-                .record(format!("{} is switched on", BOARD_NAMES[board]));
-            rack::with(|it| it.boards.turn_on(board));
-        }
-        Some(Fault::Full { board }) => {
-            owner
-                .terminal
-                .record(format!("the pool of {} is freed", BOARD_NAMES[board]));
-            rack::with(|it| it.boards.delete(board, "ballast"));
-        }
-        None => return,
+/// Ends a fault, and strikes again while the boards are dealing with that.
+pub fn relapse(owner: &mut Owner) -> Outcome {
+    recover(owner)?;
+    let entries = owner.dice.u64(1..=MAX_RECOVERY_ENTRIES);
+    let delay = Duration::from_millis(owner.dice.u64(..100));
+    rack::with(|rack| {
+        let end = rack.boards.state(|it| it.index.0) + entries;
+        rack.boards
+            .wait(BOOT, |it| it.state(|state| state.index.0 >= end));
+        rack.boards.sleep(delay);
+    });
+    match owner.pick([switch_off, switch_off, fill_pool, cut_network, cut_power])?(owner) {
+        Err(Stop::Inapplicable) => cut_power(owner),
+        outcome => outcome,
     }
+}
+
+pub fn end_faults(owner: &mut Owner) {
+    for fault in owner.faults.clone() {
+        end_fault(owner, fault);
+    }
+}
+
+/// Switches the board on again, or frees its pool.
+fn end_fault(owner: &mut Owner, fault: Fault) {
+    let (board, name) = (fault.board, BOARD_NAMES[fault.board]);
+    if fault.kind == FaultKind::Full {
+        owner
+            .terminal
+            .record(format!("the pool of {name} is freed"));
+        rack::with(|it| it.boards.delete(board, "ballast"));
+    } else {
+        allow_reboots_without(owner, board);
+        owner.terminal.record(format!("{name} is switched on"));
+        rack::with(|it| it.boards.turn_on(board));
+    }
+    owner.faults.retain(|it| *it != fault);
+    // The copies on that board may be behind those on a board that is still off.
+    owner.faults.iter_mut().for_each(|it| it.is_untimely = true);
     owner.is_settled = false;
 }
 
@@ -122,6 +155,11 @@ pub fn end_fault(owner: &mut Owner) {
 fn swap_card(owner: &mut Owner, board: usize, card: FakeDisk, state: State) -> Outcome {
     let facts = Facts::read();
     allow_reboots_without(owner, board);
+    for volume in owner.oracle.kept_volumes(&facts) {
+        if owner.oracle.holders_of(&facts, &volume) == [board] {
+            owner.oracle.give_up(&volume);
+        }
+    }
     owner.terminal.record(format!(
         "{} gets another card: {state:?}",
         BOARD_NAMES[board]
@@ -164,6 +202,7 @@ pub fn restore_card(owner: &mut Owner) -> Outcome {
     let board = pick_victim(owner, 3)?;
     require(owner.old_cards.contains_key(&board))?;
     let card = owner.old_cards[&board].image();
+    owner.restored_cards.insert(board);
     swap_card(owner, board, card, State::OldCard)
 }
 

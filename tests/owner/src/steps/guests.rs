@@ -4,8 +4,9 @@ use toml_edit::{Table, value};
 
 use crate::facts::{Facts, Guest};
 use crate::folder::{self, Source};
-use crate::oracle::{IMAGE_STAMP, NO_STAMP, Rule};
+use crate::oracle::{IMAGE_STAMP, NO_STAMP, Rule, stamp_on};
 use crate::owner::{IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
+use crate::rack;
 
 pub const MAX_GUESTS: usize = 4;
 const MAX_VOLUMES: usize = 3;
@@ -27,7 +28,13 @@ impl NewGuest {
     fn draw(owner: &mut Owner, source: Source) -> Outcome<Self> {
         let facts = Facts::read();
         require(facts.guests.len() < MAX_GUESTS)?;
-        let freed = owner.freed_name.take();
+        let kept = owner.oracle.kept_volumes(&facts);
+        let is_kept = |name: &String| kept.contains(&format!("{name}-data"));
+        // A volume that was to be kept may have gone with its board since, and an older copy may be left.
+        let fits = |(name, keeps_volume): &(String, bool)| {
+            !keeps_volume || is_kept(name) && source != Source::Container
+        };
+        let freed = owner.freed_name.take().filter(fits).map(|it| it.0);
         let name = freed.unwrap_or_else(|| owner.new_name("guest"));
         let copies = owner.pick([1, 2, 2, 2, 3])?.min(facts.boards.len());
         let is_stopped = owner.dice.u8(..3) == 0;
@@ -35,11 +42,19 @@ impl NewGuest {
             Source::Image | Source::Template => IMAGE_STAMP,
             _ => NO_STAMP,
         };
-        let contents = [(format!("{name}-data"), [stamp].into())];
-        owner.oracle.expect(&contents.into());
+        // The table names a kept volume, so the guest gets that. So it does one that an old card has brought back.
+        let volume = format!("{name}-data");
+        let old_cards = owner.restored_cards.iter();
+        let revived = Vec::from_iter(old_cards.filter_map(|it| stamp_on(*it, &volume)));
+        let is_new = !is_kept(&name) && revived.is_empty();
+        require(revived.is_empty() || source != Source::Container)?;
+        if !is_kept(&name) {
+            let stamps = revived.into_iter().chain([stamp]).collect();
+            owner.oracle.expect(&[(volume, stamps)].into());
+        }
         Ok(Self {
             table: folder::guest_table(&name, source, copies, is_stopped),
-            is_possible: copies <= owner.usable_boards().len(),
+            is_possible: copies <= owner.usable_boards().len() && is_new,
             name,
             copies,
             is_stopped,
@@ -130,7 +145,7 @@ pub fn start(owner: &mut Owner) -> Outcome {
 
 /// Checks that a request which has ended `guest` has let it shut down first, or with `is_forced` has not.
 pub fn expect_shutdown(owner: &Owner, guest: &Guest, is_forced: bool) -> Outcome {
-    if guest.owner.is_none() || owner.fault.is_some() || !owner.is_calm() {
+    if guest.owner.is_none() || !owner.faults.is_empty() || !owner.is_calm() {
         return Ok(());
     }
     let name = &guest.name;
@@ -148,6 +163,22 @@ pub fn expect_shutdown(owner: &Owner, guest: &Guest, is_forced: bool) -> Outcome
     })
 }
 
+/// Makes a `request` that shuts `guest` down if it succeeds. A container has data in its memory, which must be kept.
+pub fn with_cached_write(
+    owner: &mut Owner,
+    guest: &Guest,
+    request: impl FnOnce(&mut Owner) -> Outcome<bool>,
+) -> Outcome<bool> {
+    let is_working = guest.owner.is_some() && owner.faults.is_empty() && owner.is_calm();
+    let written = (guest.is_container && is_working).then(|| owner.oracle.cache_write(guest));
+    let has_succeeded = request(owner)?;
+    rack::with(|it| it.boards.page_cache = None);
+    if let Some(written) = written.filter(|_| has_succeeded && owner.is_calm()) {
+        owner.oracle.expect(&written);
+    }
+    Ok(has_succeeded)
+}
+
 /// Runs a command that ends a guest, which afterwards `runs` or not.
 fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
@@ -155,10 +186,12 @@ fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
     let needs_running_guest = matches!(command, "shutdown" | "reboot");
     let is_possible = owner.can_carry(&guest) && (guest.owner.is_some() || !needs_running_guest);
     owner.allow_reboot(&guest);
-    if owner.request(
-        &format!("guest {command} {name} {START_TIMEOUT}{options}"),
-        is_possible,
-    )? {
+    let line = format!("guest {command} {name} {START_TIMEOUT}{options}");
+    let has_ended = match options == " --force" {
+        true => owner.request(&line, is_possible)?,
+        false => with_cached_write(owner, &guest, |it| it.request(&line, is_possible))?,
+    };
+    if has_ended {
         owner.expect(name, "is as asked", |it| {
             it.is_wanted == runs && (runs || it.owner.is_none())
         })?;
@@ -193,19 +226,34 @@ pub fn delete(owner: &mut Owner) -> Outcome {
 /// Deletes a guest with its volumes. The next new guest may then take its name.
 pub fn delete_with_volumes(owner: &mut Owner, guest: &Guest) -> Outcome {
     let is_deleted = delete_with(owner, guest, " --volumes")?;
-    let has_own_name = guest.first_volume() == format!("{}-data", guest.name);
-    if is_deleted && has_own_name && !owner.step.is_disturbed {
-        owner.kept.retain(|(mac, _), _| *mac != guest.mac);
-        owner.freed_name = Some(guest.name.clone());
+    if is_deleted && !owner.step.is_disturbed {
+        free_name(owner, guest);
     }
     Ok(())
 }
 
+/// Lets the next new guest take the name of a deleted one, and so name the same volume.
+pub fn free_name(owner: &mut Owner, guest: &Guest) {
+    let volume = guest.first_volume();
+    if volume == format!("{}-data", guest.name) {
+        owner.kept.retain(|(mac, _), _| *mac != guest.mac);
+        owner.freed_name = Some((guest.name.clone(), owner.oracle.has_trail(volume)));
+    }
+}
+
 /// Stops and deletes a guest, and returns whether that has succeeded.
 pub fn delete_with(owner: &mut Owner, guest: &Guest, options: &str) -> Outcome<bool> {
-    let (name, is_possible) = (&guest.name, owner.fault.is_none());
+    let (name, is_possible) = (&guest.name, owner.faults.is_empty());
     owner.allow_reboot(guest);
     owner.step.may_delete.push(guest.mac);
+    let volumes = guest
+        .volumes
+        .iter()
+        .map(|it| &it.name)
+        .chain(&guest.next_volumes);
+    for volume in volumes.filter(|_| options == " --volumes") {
+        owner.oracle.give_up(volume);
+    }
     let is_deleted = owner.request(&format!("guest stop {name} {START_TIMEOUT}"), is_possible)?
         && owner.request(&format!("guest delete {name}{options}"), is_possible)?;
     let exists = Facts::read().guest(name).is_some();
@@ -263,7 +311,8 @@ pub fn change_by_file(
 ) -> Outcome<bool> {
     let restarts = owner.dice.bool();
     // With --restart, `apply` also waits for the other guests that have pending changes.
-    let is_possible = is_possible && owner.can_carry(guest) && (!restarts || owner.fault.is_none());
+    let is_possible =
+        is_possible && owner.can_carry(guest) && (!restarts || owner.faults.is_empty());
     let description = format!("{}: {description}", guest.name);
     let edit = || folder::edit_guest(&guest.name, edit);
     owner.edit_and_apply(&description, edit, restarts, is_possible)
@@ -307,7 +356,14 @@ pub fn add_disk(owner: &mut Owner) -> Outcome {
 
 pub fn add_disk_by_file(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| can_get_disk(it) && is_in_file(it))?;
-    let volume = owner.new_name("volume");
+    let (facts, file) = (Facts::read(), folder::configuration());
+    let is_free = |it: &String| owner.oracle.has_trail(it) && !file.contains(&format!("\"{it}\""));
+    let kept = owner.oracle.kept_volumes(&facts).into_iter().find(is_free);
+    let is_possible = kept.is_none() && !guest.has_pending_changes;
+    owner
+        .freed_name
+        .take_if(|it| kept == Some(format!("{}-data", it.0)));
+    let volume = kept.unwrap_or_else(|| owner.new_name("volume"));
     let edit = |table: &mut Table| {
         let disks = table["disk"]
             .as_array_of_tables_mut()
@@ -320,7 +376,7 @@ pub fn add_disk_by_file(owner: &mut Owner) -> Outcome {
         }
         disks.push(disk);
     };
-    let (description, is_possible) = (format!("a disk with {volume}"), !guest.has_pending_changes);
+    let description = format!("a disk with {volume}");
     change_by_file(owner, &guest, &description, edit, is_possible).map(drop)
 }
 
@@ -398,7 +454,7 @@ pub fn clone(owner: &mut Owner) -> Outcome {
 pub fn migrate(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
     // A board may lack the memory for a container.
-    let is_possible = owner.fault.is_none()
+    let is_possible = owner.faults.is_empty()
         && Facts::read().boards.len() > 1
         && guest.owner.is_some()
         && !guest.is_container

@@ -114,6 +114,7 @@ pub const EVENTS: &[Kind] = &[
     kind("board off for long", 5, events::leave_off),
     kind("full pool", 5, events::fill_pool),
     kind("recovery", 25, events::recover),
+    kind("relapse", 10, events::relapse),
     kind("blank card", 9, events::replace_card),
     kind("card images", 9, events::copy_cards),
     kind("old card", 12, events::restore_card),
