@@ -3,7 +3,7 @@
 //! This is the only crate that knows earlier formats. It depends on the core, and never the reverse: only host programs
 //! and one call at a board's boot may use it. `docs/internals/conversion.md` has the design.
 //!
-//! - [`client`]: running boards.
+//! - [`client`]: running boards of 0.3.0, for their upgrade.
 //! - [`extents`]: disks in the format before pools.
 //! - [`journal`]: the journals of voters.
 //! - [`manifest`]: the manifests of boot packages and backups.

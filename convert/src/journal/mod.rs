@@ -5,13 +5,15 @@
 //!
 //! - `area`: finds the records in the sectors of a board's disk, and tells whose they are.
 //! - `replay`: turns records into the state of 0.3.0.
+//! - `pages`: does the same for the pages that a running board shows.
 //! - `frozen`: the state machine of 0.3.0, which gives the tail its meaning.
 //! - `to_current`: maps that state to today's. No other module has to follow a change of the core.
 //!
 //! All bytes are hostile. The old state lives on the heap, because a board reads its journal on a small stack.
 
 mod area;
-mod frozen;
+pub(crate) mod frozen;
+pub(crate) mod pages;
 mod replay;
 mod to_current;
 
