@@ -16,6 +16,7 @@ use hearth_pack as pack;
 use super::confirm::{Prompt, confirmed, lines};
 use super::execute::run_plan;
 use super::server::find_archive;
+use super::waiting::seconds;
 use super::{Output, Target, cancel_on_interrupt};
 use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
@@ -30,6 +31,9 @@ image; the upgrade then stops, and says so.
 It can be interrupted and repeated at any time: boards that are up to date are skipped. Ctrl-C leaves the current \
 board as it was.
 
+Boards of release 0.3.0 cannot run beside this one's. All guests then shut down once, and all boards try the image \
+together. Unless it works on each of them, they all go back. Once they have kept it, there is no way back to 0.3.0.
+
 A server guest is updated afterwards, as by `hearth guest update`.
 
 Changes to guests in cluster.toml are made by `hearth apply`, before or after this.";
@@ -37,6 +41,11 @@ Changes to guests in cluster.toml are made by `hearth apply`, before or after th
 const PROMPT: Prompt = Prompt {
     question: "Restart them, one after another?",
     unattended: "--yes upgrades these boards, --dry-run only shows them",
+};
+
+const CONVERSION_PROMPT: Prompt = Prompt {
+    question: "Upgrade from 0.3.0? That cannot be undone.",
+    ..PROMPT
 };
 
 const SERVER_PROMPT: Prompt = Prompt {
@@ -73,6 +82,10 @@ pub struct Arguments {
     #[arg(default_value_t = UpgradeRequest::DEFAULT_TRIAL_TIMEOUT_S)]
     #[arg(value_parser = clap::value_parser!(u64).range(UpgradeRequest::TRIAL_TIMEOUTS_S))]
     trial_timeout: u64,
+    /// From 0.3.0, pull a guest's plug if it still runs this long after its button was pressed (default: 2m, or more
+    /// for a container's stop_timeout).
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    force_after: Option<u64>,
     /// A folder with the Raspberry Pi's firmware, for boards that boot from an SD card; otherwise as for
     /// `hearth flash`.
     #[arg(long, value_name = "FOLDER")]
@@ -92,6 +105,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         board: arguments.board.clone(),
         all: arguments.all,
         trial_timeout_s: arguments.trial_timeout,
+        force_after_s: arguments.force_after,
     };
     arguments.target.change(|client| {
         let host = BootFiles {
@@ -102,21 +116,30 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         };
         let plan = plan_upgrade(client, &request, &host)?;
         if plan.report.complete || arguments.dry_run {
-            return conclude(client, arguments, plan.report);
+            return conclude(client, arguments, plan.report, false);
         }
-        if !confirmed(&lines(plan.preview()), PROMPT, arguments.yes)? {
+        let converts = plan.converts();
+        let prompt = if converts { CONVERSION_PROMPT } else { PROMPT };
+        if !confirmed(&lines(plan.preview()), prompt, arguments.yes)? {
             return Ok(Output::of(&plan.report));
         }
         cancel_on_interrupt()?;
         let report = plan.execute(client, &host)?;
-        conclude(client, arguments, report)
+        let is_converted = converts && !report.upgraded.is_empty();
+        conclude(client, arguments, report, is_converted)
     })
 }
 
-/// Updates the server guest once all boards are upgraded.
-fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) -> Result<Output> {
+/// Updates the server guest once all boards are upgraded. In a cluster that `is_converted`, that cannot wait for an
+/// absent board, because the server of 0.3.0 no longer reaches any.
+fn conclude(
+    client: &mut Client,
+    arguments: &Arguments,
+    mut report: Upgraded,
+    is_converted: bool,
+) -> Result<Output> {
     let mut has_failed = !report.complete && !arguments.dry_run;
-    if !has_failed
+    if (!has_failed || is_converted)
         && arguments.board.is_none()
         && let Err(why) = update_server(client, arguments, &mut report)
     {

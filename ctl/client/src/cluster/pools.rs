@@ -123,7 +123,7 @@ fn is_loading(client: &mut Client, view: &ClusterView) -> Result<bool> {
 }
 
 /// Whether a board says that its pool has the whole image.
-fn is_stored_on(client: &mut Client, board: BoardId, digest: &Digest) -> Result<bool> {
+pub fn is_stored_on(client: &mut Client, board: BoardId, digest: &Digest) -> Result<bool> {
     let question = ServiceMessage::AskArchived { digest: *digest };
     let is_stored = client.query(board, &question, |reply| match reply {
         ServiceMessage::Archived {

@@ -132,6 +132,7 @@ fn upgrade(job: &mut Job, upgrade: Upgrade) -> ApiResult<Upgraded> {
         trial_timeout_s: upgrade
             .trial_timeout_s
             .unwrap_or(UpgradeRequest::DEFAULT_TRIAL_TIMEOUT_S),
+        force_after_s: None,
     };
     let plan = plan_upgrade(&mut job.client, &request, &*host)?;
     if plan.report.complete {

@@ -12,6 +12,7 @@ use cluster_proto::wire::auth::ClusterKey;
 use hearth_common::wire::{BULK_PORT, Wire};
 
 use super::Protocol;
+use super::other_version::translate_outgoing;
 use crate::base::clock::Deadline;
 use crate::{Client, Code, Error, Result};
 
@@ -72,7 +73,11 @@ impl Client {
         };
         // The lock is held while sending, so that siblings' frames leave in order and stay in the replay window.
         let mut channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
-        let send = &mut |board, bytes: &[u8]| out.send(board, bytes);
+        // The channel's own frames, such as handshakes, do not pass through `drive`.
+        let translator = self.translator;
+        let send = &mut |board, bytes: &[u8]| {
+            translate_outgoing(translator, bytes, |bytes| out.send(board, bytes));
+        };
         let result = act(&mut channel, &mut self.protocol, now, send);
         out.broken.map_or(Ok(result), |error| Err(broken(&error)))
     }
@@ -82,9 +87,12 @@ impl Client {
         &mut self,
         act: impl FnOnce(&mut Protocol<ClusterKey>, Micros, &mut SendToBoard<'_>) -> T,
     ) -> Result<T> {
+        let translator = self.translator;
         self.with_channel(|channel, protocol, now, send| {
             channel.drive(protocol, now, send, |protocol, send| {
-                act(protocol, now, send)
+                act(protocol, now, &mut |board, bytes| {
+                    translate_outgoing(translator, bytes, |bytes| send(board, bytes));
+                })
             })
         })
     }

@@ -2,8 +2,8 @@
 //!
 //! This file has the exchanges, and `channel` their way through encryption to the socket. `open` chooses the key and
 //! checks board numbers, `search` finds boards in another subnet, `view` combines the boards' answers into a
-//! [`ClusterView`], `follower` keeps one up to date, `names` looks things up in one, and `time_of_day` sets and reads
-//! the boards' clocks.
+//! [`ClusterView`], `follower` keeps one up to date, `names` looks things up in one, `time_of_day` sets and reads the
+//! boards' clocks, and `other_version` deals with boards of other releases.
 
 mod absence;
 mod channel;
@@ -35,6 +35,7 @@ use cluster_proto::wire::frame::MAX_BODY;
 use cluster_proto::wire::message::{PageHead, read_echoes};
 use cluster_proto::wire::note::read_notes;
 use hearth_common::wire::{BULK_PORT, Wire};
+use hearth_convert::client::Translator;
 use hearth_pack::{Outline, secret};
 
 use crate::base::clock::{Deadline, Stopwatch};
@@ -102,6 +103,8 @@ pub struct Client {
     pub(crate) unconfirmed_images: BTreeSet<Digest>,
     pub(super) guard: KeyGuard,
     key: FrameKey,
+    /// Set in a client [for boards of 0.3.0](Self::for_earlier_release).
+    translator: Option<Translator>,
 }
 
 /// Operations reach the clock, the progress sink and the cancel token through their client.
@@ -176,6 +179,7 @@ impl Client {
             unconfirmed_images: BTreeSet::new(),
             guard: KeyGuard::default(),
             key,
+            translator: None,
         })
     }
 
@@ -257,6 +261,9 @@ impl Client {
             }
             return Ok(None);
         }
+        let Some(datagram) = self.translate_incoming(datagram) else {
+            return Ok(None);
+        };
         let mut buffer = [0; _];
         let reply = self.with_channel(|channel, protocol, now, send| {
             channel.receive(protocol, now, &datagram, &mut buffer, send)

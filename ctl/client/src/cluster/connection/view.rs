@@ -11,6 +11,7 @@ use cluster_proto::state::readiness::VolumeReport;
 use cluster_proto::state::types::{DiskSummary, EventKind, Phase, Wanted};
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
+use hearth_convert::client::StateReader;
 use hearth_pack::FullClusterState;
 
 use super::{Response, TIMEOUT};
@@ -319,13 +320,11 @@ impl Client {
     }
 
     /// Reads the cluster state from a board, page by page.
-    pub(in crate::cluster) fn read_state(
-        &mut self,
-        board: BoardId,
-    ) -> Result<(Era, Box<FullClusterState>)> {
+    pub(crate) fn read_state(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>)> {
         // The protocol sends the following requests to the board that it has asked last.
         self.peers(board)?;
         let mut state = Box::new(FullClusterState::new());
+        let mut earlier = self.translator.map(|_| StateReader::default());
         let mut from = Cursor::START;
         let mut started = 0;
         while started < MAX_READ_ATTEMPTS {
@@ -334,9 +333,16 @@ impl Client {
             let Some(Response::Page(head, page)) = self.ask(question, TIMEOUT)? else {
                 return Err(self.nobody_answers());
             };
-            match gather(&mut state, &head, &page) {
+            let next = match &mut earlier {
+                Some(reader) => reader.gather(&head, &page),
+                None => gather(&mut state, &head, &page),
+            };
+            match next {
                 Some(next) => from = next,
                 None => {
+                    if earlier.is_some_and(|it| it.convert(&mut state).is_err()) {
+                        return Err(self.unconvertible_state(board));
+                    }
                     self.guard.observe(board, head.era, &state);
                     return Ok((head.era, state));
                 }

@@ -116,7 +116,7 @@ fn ask_each(client: &mut Client, view: &ClusterView, boards: BoardSet) -> Result
 }
 
 /// The alerts of one board, which has that name; `None` if it does not answer.
-pub(super) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Option<Vec<Alert>>> {
+pub(crate) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Option<Vec<Alert>>> {
     let mut all = Vec::new();
     for index in 0..=u8::MAX {
         let page =

@@ -7,7 +7,7 @@
 pub(crate) mod order;
 mod power_cut;
 pub(crate) mod preview;
-mod watch;
+pub(crate) mod watch;
 
 use std::time::Duration;
 
@@ -89,6 +89,32 @@ pub fn plan_shutdown(
     Ok(ClusterShutdownPlan(effects.into_plan(request.clone())))
 }
 
+/// The seconds after which a shutdown pulls a guest's plug. Unless they are `given`, they suit the slowest guest.
+pub(crate) fn force_after_s(
+    client: &mut Client,
+    view: &ClusterView,
+    given: Option<u64>,
+) -> Result<u16> {
+    let Some(given) = given else {
+        let guests = view.state.owned_guests().iter();
+        let timeouts = guests.map(|it| stopping::timeout_s(client, view, it));
+        return Ok(timeouts.max().unwrap_or(SHUTDOWN_GRACE_S));
+    };
+    u16::try_from(given)
+        .ok()
+        .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S)
+        .ok_or_else(|| out_of_range("a guest's time to shut down", 0, SHUTDOWN_TIMEOUT_MAX_S))
+}
+
+/// How long a shutdown may take until the boards have halted.
+pub(crate) fn longest_duration(view: &ClusterView, force_after_s: u16) -> Duration {
+    // There are at most as many waves as guests.
+    let waves = order::shutdown_waves(&view.state).len() as u32;
+    Duration::from_secs(force_after_s.into()) * waves
+        + HALT_ALLOWANCE
+        + Duration::from_micros(view.state.settings.timing().scaled(HALT_DELAY).0)
+}
+
 fn out_of_range(what: &str, least: u32, most: impl Into<u32>) -> crate::Error {
     let most = duration_text(most);
     Code::InvalidRequest.error(format!("{what} must be between {least} s and {most}"))
@@ -109,19 +135,7 @@ impl Request for ClusterShutdownRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let view = client.view()?;
-        let default_s = || {
-            let guests = view.state.guests().filter(|it| view.is_owned(it.0));
-            let longest_s = guests
-                .map(|it| stopping::timeout_s(client, &view, it.0))
-                .max();
-            u64::from(longest_s.unwrap_or(SHUTDOWN_GRACE_S))
-        };
-        let force_after_s = u16::try_from(self.force_after_s.unwrap_or_else(default_s))
-            .ok()
-            .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S)
-            .ok_or_else(|| {
-                out_of_range("a guest's time to shut down", 0, SHUTDOWN_TIMEOUT_MAX_S)
-            })?;
+        let force_after_s = force_after_s(client, &view, self.force_after_s)?;
         let wake_after_s = self.wake_after_s.map(|seconds| {
             u32::try_from(seconds)
                 .ok()
@@ -155,11 +169,7 @@ impl Request for ClusterShutdownRequest {
                 Done::new("the cluster is shutting down; `hearth status` shows how far it is");
             return Ok(watch.report(done));
         }
-        // There are at most as many waves as guests.
-        let waves = order::shutdown_waves(&view.state).len() as u32;
-        let longest = Duration::from_secs(force_after_s.into()) * waves
-            + HALT_ALLOWANCE
-            + Duration::from_micros(view.state.settings.timing().scaled(HALT_DELAY).0);
+        let longest = longest_duration(&view, force_after_s);
         let timeout = self.wait.timeout().unwrap_or(longest);
         let waited = wait_for(client, Some(timeout), &mut |client| {
             watch.poll(client.view())

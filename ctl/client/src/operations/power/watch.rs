@@ -10,7 +10,7 @@ use crate::cluster::words;
 use crate::operations::guests::stopping;
 use crate::{ClusterView, Code, Done, Result};
 
-pub(super) struct Watch {
+pub(crate) struct Watch {
     /// The log index before the command.
     since: Index,
     /// True once a view has shown that all guests have ended. Only then does silence mean that the boards have halted.

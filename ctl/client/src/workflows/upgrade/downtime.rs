@@ -30,6 +30,10 @@ identifiers! {
         DiskPause = "disk_pause",
         /// A guest's uploaded image is only in the board's memory.
         ImageLoss = "image_loss",
+        /// All guests shut down and boot again, since the boards change their protocol.
+        ClusterRestart = "cluster_restart",
+        /// The cluster is re-formed without this board, which does not answer.
+        Reform = "reform",
     }
 }
 

@@ -56,11 +56,7 @@ pub(super) fn check_founding(
     let Some(reset) = all.find(|it| it.kind == DowntimeKind::ClusterReset) else {
         return Ok(());
     };
-    let unmanaged = unmanaged(state, configuration);
-    let mut lost = Vec::from_iter(unmanaged.iter().map(ToString::to_string));
-    lost.extend(unapplied_removals(state, wanted));
-    lost.extend(moved_volumes(state, wanted));
-    let lost = lost.join(", ");
+    let lost = lost_by_founding(state, configuration, wanted);
     if has_sole_voter(wanted) {
         if !lost.is_empty() {
             let why = format!(
@@ -86,6 +82,19 @@ pub(super) fn check_founding(
         }
     }
     Ok(())
+}
+
+/// Lists what a cluster would lack if it were founded again from its configuration. It is empty if that is nothing.
+pub(super) fn lost_by_founding(
+    state: &FullClusterState,
+    configuration: &pack::Plan,
+    wanted: &FullClusterState,
+) -> String {
+    let unmanaged = unmanaged(state, configuration);
+    let mut lost = Vec::from_iter(unmanaged.iter().map(ToString::to_string));
+    lost.extend(unapplied_removals(state, wanted));
+    lost.extend(moved_volumes(state, wanted));
+    lost.join(", ")
 }
 
 fn has_sole_voter(state: &FullClusterState) -> bool {

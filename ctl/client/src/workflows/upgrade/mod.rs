@@ -4,9 +4,10 @@
 //! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
 //! A `loader` boots a board on trial; `sd_card` is the one for real boards. `grow` uses the same rolling restart to
 //! enlarge a board's pool, and `use_disk` to move one; `disk_restart` has what they share. `install` replaces a package
-//! without any restart.
+//! without any restart. Boards of 0.3.0 cannot be upgraded one by one, so `conversion` takes them all at once.
 
 mod claim;
+mod conversion;
 mod disk_restart;
 mod downtime;
 mod founding;
@@ -38,6 +39,7 @@ use crate::workflows::server_guest;
 use crate::{Client, ClusterView, Code, Planned, Preview, Result, WithCode as _};
 use claim::already_claimed;
 pub(crate) use claim::running_image;
+use conversion::Conversion;
 use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
 use rollout::{End, NewImage, RollingRestart, Rollout, loader_for};
 use sd_card::{check_boot_partitions, check_package};
@@ -60,6 +62,8 @@ pub struct UpgradeRequest {
     pub all: bool,
     /// How many seconds a board may take to rejoin after its restart, before it goes back to its old image.
     pub trial_timeout_s: u64,
+    /// From release 0.3.0, pull a guest's plug this many seconds after its button was first pressed.
+    pub force_after_s: Option<u64>,
 }
 
 impl UpgradeRequest {
@@ -67,6 +71,18 @@ impl UpgradeRequest {
     pub const TRIAL_TIMEOUTS_S: RangeInclusive<u64> = 5..=300;
     /// Its default.
     pub const DEFAULT_TRIAL_TIMEOUT_S: u64 = 120;
+
+    fn check(&self) -> Result<()> {
+        let valid = Self::TRIAL_TIMEOUTS_S;
+        if !valid.contains(&self.trial_timeout_s) {
+            return Err(Code::InvalidRequest.error(format!(
+                "the trial timeout must be from {} to {} s",
+                valid.start(),
+                valid.end()
+            )));
+        }
+        Ok(())
+    }
 }
 
 impl Default for UpgradeRequest {
@@ -75,6 +91,7 @@ impl Default for UpgradeRequest {
             board: None,
             all: false,
             trial_timeout_s: Self::DEFAULT_TRIAL_TIMEOUT_S,
+            force_after_s: None,
         }
     }
 }
@@ -106,18 +123,25 @@ pub struct UpgradePlan {
     pub configuration: String,
     /// The answer of a dry run. The execution restarts no boards but those listed here.
     pub report: Upgraded,
+    /// The steps of an upgrade from release 0.3.0. There are none in a rolling upgrade.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conversion: Vec<String>,
 }
 
 /// Plans an upgrade.
 ///
 /// # Errors
 /// There is no leader, a board would lose its votes while a voter is missing, only silent boards are left, or the
-/// boot package is too large.
+/// boot package is too large. From release 0.3.0, the conversion would lose something or could not end.
 pub fn plan_upgrade(
     client: &mut Client,
     request: &UpgradeRequest,
     host: &dyn UpgradeHost,
 ) -> Result<UpgradePlan> {
+    request.check()?;
+    if let Some(conversion) = Conversion::find(client, request, host)? {
+        return Ok(conversion.plan(request, host));
+    }
     let found = Outdated::find(client, request, host)?;
     client.notes(found.configuration.images.notes());
     found.check(client, host)?;
@@ -127,7 +151,12 @@ pub fn plan_upgrade(
 impl UpgradePlan {
     /// The boards that will be restarted, why, and with what downtime.
     pub fn preview(&self) -> Preview {
-        preview(&self.report.boards)
+        preview(&self.report.boards, &self.conversion)
+    }
+
+    /// True if it takes boards here from release 0.3.0.
+    pub fn converts(&self) -> bool {
+        !self.conversion.is_empty()
     }
 
     /// Upgrades the boards. If one fails its trial, or the client is cancelled, that board goes back to its old image
@@ -136,6 +165,9 @@ impl UpgradePlan {
     /// # Errors
     /// Those of [`plan_upgrade`], the plan is out of date, another upgrade is in flight, or a board refuses its image.
     pub fn execute(self, client: &mut Client, host: &dyn UpgradeHost) -> Result<Upgraded> {
+        if self.converts() {
+            return conversion::execute(&self, client, host);
+        }
         let announced = self.report.boards.iter().flat_map(|it| &it.downtime);
         let accepted = &Vec::from_iter(announced.cloned());
         let restart = RollingRestart {
@@ -212,13 +244,20 @@ impl UpgradePlan {
     }
 }
 
-fn preview(boards: &[OutdatedBoard]) -> Preview {
+fn preview(boards: &[OutdatedBoard], further_steps: &[String]) -> Preview {
     let mut preview = Preview::default();
     for board in boards {
         preview.steps.push(board.to_string());
         board.downtime.iter().for_each(|it| it.add_to(&mut preview));
     }
+    preview.steps.extend_from_slice(further_steps);
     preview
+}
+
+/// The answer of a dry run.
+fn dry_run_text(Preview { steps, destroys }: Preview) -> String {
+    let lines = steps.iter().chain(&destroys).map(|it| format!("  {it}\n"));
+    lines.collect::<String>() + "nothing was changed"
 }
 
 /// The boards that need an upgrade according to `view`.
@@ -238,14 +277,7 @@ struct Outdated {
 
 impl Outdated {
     fn find(client: &mut Client, request: &UpgradeRequest, host: &dyn UpgradeHost) -> Result<Self> {
-        let valid = UpgradeRequest::TRIAL_TIMEOUTS_S;
-        if !valid.contains(&request.trial_timeout_s) {
-            return Err(Code::InvalidRequest.error(format!(
-                "the trial timeout must be from {} to {} s",
-                valid.start(),
-                valid.end()
-            )));
-        }
+        request.check()?;
         let (configuration, _) = load_configuration(client)?;
         let wanted = configuration
             .first_cluster_state()
@@ -339,11 +371,7 @@ impl Outdated {
         let done = match (&self.boards[..], &request.board) {
             ([], Some(board)) => format!("{board} has this image and this configuration"),
             ([], None) => "all boards have this image and this configuration".into(),
-            (boards, _) => {
-                let Preview { steps, destroys } = preview(boards);
-                let lines = steps.iter().chain(&destroys).map(|it| format!("  {it}\n"));
-                lines.collect::<String>() + "nothing was changed"
-            }
+            (boards, _) => dry_run_text(preview(boards, &[])),
         };
         let report = Upgraded {
             done,
@@ -357,6 +385,7 @@ impl Outdated {
             request: request.clone(),
             configuration: format!("{:016x}", self.package),
             report,
+            conversion: Vec::new(),
         }
     }
 }

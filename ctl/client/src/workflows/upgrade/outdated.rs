@@ -50,6 +50,16 @@ impl OutdatedBoard {
         }
     }
 
+    /// A board that needs an upgrade for one reason.
+    pub(super) fn because(view: &ClusterView, board: BoardId, why: UpgradeReason) -> Self {
+        Self {
+            witness: view.state.board(board).is_some_and(|it| it.witness),
+            why: vec![why.released_text().into()],
+            why_ids: vec![why],
+            ..Self::to_restart(view, board)
+        }
+    }
+
     pub(super) fn id(&self) -> BoardId {
         BoardId(self.number)
     }
@@ -83,6 +93,12 @@ pub enum UpgradeReason {
     Requested,
     /// Beside another reason: it is drained, and the upgrade ends that.
     Drained,
+    /// It runs release 0.3.0.
+    EarlierRelease,
+    /// An interrupted upgrade from that release has given it the image.
+    Unfinished,
+    /// It does not answer, so an upgrade from that release leaves it out.
+    Absent,
 }
 
 impl UpgradeReason {
@@ -102,6 +118,9 @@ impl UpgradeReason {
             Self::FormerKey => "has the former key",
             Self::Requested => "restarts",
             Self::Drained => "is drained, and takes guests again afterwards",
+            Self::EarlierRelease => "runs release 0.3.0",
+            Self::Unfinished => "is half-way through its upgrade",
+            Self::Absent => "does not answer",
         }
     }
 }

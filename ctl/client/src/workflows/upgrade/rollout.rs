@@ -27,12 +27,12 @@ use crate::plan::executor::{Effects, Request};
 use crate::{Client, ClusterView, Code, Error, Result, Waited};
 
 /// How long the cluster may take to recover after a board has come back.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long replicas and standbys may take to resync, if nothing else is wrong.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// How long a board may take to come back with its old image. An unreachable one waits some minutes before it restarts
 /// by itself.
-const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(420);
+pub const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(420);
 
 /// The advice if a restart would cause downtime that the operator has not accepted.
 const NEW_PLAN: &str = "Repeat the command for a plan that includes this";

@@ -54,12 +54,12 @@ impl SealedImage {
     fn request(
         self,
         client: &mut Client,
-        board: &OutdatedBoard,
+        board: BoardId,
         step: CardStep,
     ) -> Result<Option<CardState>> {
         let Self { digest, seal } = self;
         let request = ServiceMessage::Card { step, digest, seal };
-        client.query(board.id(), &request, |reply| match reply {
+        client.query(board, &request, |reply| match reply {
             ServiceMessage::CardIs { state } => Some(state),
             _ => None,
         })
@@ -102,7 +102,7 @@ impl<'a> SdCardLoader<'a> {
     ) -> Result<CardState> {
         let (mut last_reply, mut next) = (client.stopwatch(), step);
         loop {
-            if let Some(state) = self.image.request(client, board, next)? {
+            if let Some(state) = self.image.request(client, board.id(), next)? {
                 // From here on the board is only polled, so that a step that has failed is not started again.
                 (last_reply, next) = (client.stopwatch(), CardStep::Look);
                 on_progress(&state);
@@ -125,7 +125,12 @@ impl<'a> SdCardLoader<'a> {
     }
 
     /// Has the board write the new files to its inactive partition, and read them back.
-    fn write(&mut self, client: &mut Client, board: &OutdatedBoard, package: &Path) -> Result<()> {
+    pub fn write(
+        &mut self,
+        client: &mut Client,
+        board: &OutdatedBoard,
+        package: &Path,
+    ) -> Result<()> {
         let name = &board.name;
         if let Some(warning) = &self.firmware_warning {
             client.step(format!("{name}: {warning}"));
@@ -142,6 +147,15 @@ impl<'a> SdCardLoader<'a> {
         }
         client.step(format!("{name}: {} are on its SD card", Size(length)));
         Ok(())
+    }
+
+    /// Restarts the board on trial from what it has [written](Self::write).
+    pub fn try_written(&self, client: &mut Client, board: &OutdatedBoard) -> Result<()> {
+        // The board may restart before it has answered.
+        match self.image.request(client, board.id(), CardStep::Try)? {
+            Some(state) if state.trouble != Trouble::None => Err(refused(board, state.trouble)),
+            _ => Ok(()),
+        }
     }
 
     /// Builds the partition image beside `package`. It holds the cluster's key, so it is private, and encrypted for the
@@ -192,11 +206,7 @@ impl Loader for SdCardLoader<'_> {
         _: Duration,
     ) -> Result<()> {
         self.write(client, board, package)?;
-        // The board may restart before it has answered.
-        match self.image.request(client, board, CardStep::Try)? {
-            Some(state) if state.trouble != Trouble::None => Err(refused(board, state.trouble)),
-            _ => Ok(()),
-        }
+        self.try_written(client, board)
     }
 
     fn replace_package(
@@ -228,7 +238,7 @@ impl Loader for SdCardLoader<'_> {
     fn roll_back(&mut self, client: &mut Client, board: &OutdatedBoard) -> Result<()> {
         // A board that misses this goes back by itself.
         self.image
-            .request(client, board, CardStep::GoBack)
+            .request(client, board.id(), CardStep::GoBack)
             .map(drop)
     }
 }
@@ -247,9 +257,16 @@ pub fn check_package(
 }
 
 pub fn card_state(client: &mut Client, board: &OutdatedBoard) -> Result<CardState> {
-    Ok(SealedImage::NONE
-        .request(client, board, CardStep::Look)?
-        .unwrap_or(CardState::NONE))
+    Ok(request_step(client, board.id(), CardStep::Look)?.unwrap_or(CardState::NONE))
+}
+
+/// Requests a step that concerns no upload, and returns the SD card's state if the board answers.
+pub fn request_step(
+    client: &mut Client,
+    board: BoardId,
+    step: CardStep,
+) -> Result<Option<CardState>> {
+    SealedImage::NONE.request(client, board, step)
 }
 
 /// Says what to do about a board that could not read its boot partitions when it booted, and so can keep no image.
