@@ -47,8 +47,8 @@ pub fn psci(frame: &mut Frame, function: u64) -> Exit {
 
 /// A trapped WFE always takes the vCPU off its core, which gives control back to the test.
 pub fn yield_core(frame: &mut Frame) -> Exit {
-    // EL2 steps over the instruction, and the guest is to execute it again.
-    frame.pc -= 4;
+    // EL2 steps over the instruction, and the guest is to execute it again. Firmware starts at address 0.
+    frame.pc = frame.pc.wrapping_sub(4);
     trap(WFE, 0)
 }
 

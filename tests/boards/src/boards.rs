@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
+use std::rc::Rc;
 use std::time::Duration;
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
@@ -9,11 +10,13 @@ use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::state::types::Operation;
 use kernel::board::rig::cluster::{Cluster, MAX_STEP_US, TOOL};
+use kernel::board::rig::hardware::TestBoard;
 use kernel::limits::BoardClusterState;
 use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
 use kernel::testing::package::board_mac;
 use kernel::testing::{FakeDisk, advance_us, tool_program};
 use kernel::time::now_micros;
+use platform::tree::Loader;
 use test_kit::FakeInit;
 
 use crate::containers::Containers;
@@ -134,6 +137,31 @@ impl Boards {
     /// Boots a board, after cutting its power if it is on.
     pub fn turn_on(&mut self, board: usize) {
         self.cluster.reboot(board);
+    }
+
+    /// Boots a board as a loader does that has found `package` in this `partition` of its SD card. `after_flush`
+    /// is called after each flush of the card, also during the boot.
+    pub fn boot_from_card(
+        &mut self,
+        board: usize,
+        partition: u8,
+        package: Vec<u8>,
+        after_flush: Rc<dyn Fn()>,
+    ) {
+        self.turn_off(board);
+        let card = self.disk(board).clone();
+        card.state().after_flush = Some(after_flush);
+        card.state().loader = Some(Loader {
+            partition: partition.into(),
+            can_try: true,
+        });
+        self.cluster.boards[board] = TestBoard::boot(board as u8, package.leak(), Some(card));
+    }
+
+    /// Whether a board has asked its loader for a restart. It keeps running until the test does that.
+    #[must_use]
+    pub fn asks_for_restart(&self, board: usize) -> bool {
+        self.is_on(board) && self.cluster.boards[board].logged("the upgrade restarts the board") > 0
     }
 
     /// Gives a board the boot package for its next boot.

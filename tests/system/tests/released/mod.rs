@@ -5,6 +5,7 @@ mod r384702d;
 mod r657d8d4;
 mod shapes;
 mod site;
+mod upgrade;
 
 use std::fs;
 use std::panic::catch_unwind;

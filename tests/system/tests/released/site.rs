@@ -92,7 +92,7 @@ impl Site {
     }
 
     /// Checks every copy of the volumes whose checksums are known.
-    fn has_its_volumes(self, cluster: &Cluster, listed: &Value) {
+    pub fn has_its_volumes(self, cluster: &Cluster, listed: &Value) {
         let sums = self.read("SHA256SUMS");
         for line in sums.lines().filter(|it| !it.contains("  backup-")) {
             let (_, file) = line.split_once("  ").expect("a checksum and a file");
@@ -216,6 +216,11 @@ pub fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 pub fn up(cluster: &Cluster, options: &[&str]) {
     let image = paths::image().display().to_string();
     cluster.good(&[&["up", "--folder=lab", "--image", &image], options].concat());
+    becomes_well(cluster);
+}
+
+/// Waits until nothing is wrong.
+pub fn becomes_well(cluster: &Cluster) {
     let is_well = || {
         accept_single_copies(cluster);
         cluster.run(&["status", "--check"]).status.success()
@@ -252,7 +257,7 @@ fn numbers(cluster: &Cluster, guest: &str, word: &str) -> Vec<u64> {
 }
 
 /// Checks that a counting guest has started once, and has found such a number on its volume.
-fn finds(cluster: &Cluster, guest: &str, expected: &RangeInclusive<u64>) {
+pub fn finds(cluster: &Cluster, guest: &str, expected: &RangeInclusive<u64>) {
     let found = numbers(cluster, guest, "found ");
     assert!(
         found.len() == 1 && expected.contains(&found[0]),

@@ -7,6 +7,7 @@ mod compose;
 mod container_definitions;
 mod container_streams;
 mod container_updates;
+mod conversion;
 mod copies;
 mod diagnostics;
 mod disk_defaults;

@@ -1,0 +1,128 @@
+//! An SD card whose volumes and journal are those that 0.3.0 has left in `tests/releases`.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use disk_layout::partition::PARTITION_TYPE;
+use disk_layout::slots::{BOOT_TYPE, BootChoice};
+use kernel::pool::BoardPool;
+use rustix::fs::{SeekFrom, seek};
+use test_boards::FakeDisk;
+
+const SECTOR_BYTES: usize = 512;
+pub const SLOT_SECTORS: u64 = 1024;
+/// The first sectors of the loader's partition, and of the two boot partitions.
+const PARTITIONS: [u64; 3] = [1024, 2048, 4096];
+const CHOICE_SECTOR: u64 = PARTITIONS[0] + 1;
+const VOLUMES_START: u64 = 8192;
+/// None of these journals is longer.
+const JOURNAL_SECTORS: u64 = 512;
+/// The boot partition with 0.3.0, and the other one.
+pub const EARLIER_SLOT: usize = 0;
+pub const SPARE_SLOT: usize = 1;
+
+#[derive(Clone)]
+pub struct Card {
+    pub disk: FakeDisk,
+    /// The pages of the snapshot in its journal.
+    pub pages: Vec<Vec<u8>>,
+    /// Where that journal starts.
+    journal: u64,
+}
+
+impl Card {
+    /// Puts the sparse `image` of a disk behind two boot partitions.
+    pub fn new(image: &Path) -> Self {
+        let (file, disk) = (File::open(image).unwrap(), FakeDisk::default());
+        let sectors = file.metadata().unwrap().len() / SECTOR_BYTES as u64;
+        disk.state().sectors = Some(VOLUMES_START + sectors);
+        let (mut mbr, mut fat) = ([0; SECTOR_BYTES], [0; SECTOR_BYTES]);
+        let boot = PARTITIONS.map(|first| (BOOT_TYPE, first, SLOT_SECTORS));
+        let entries = boot
+            .into_iter()
+            .chain([(PARTITION_TYPE, VOLUMES_START, sectors)]);
+        for (entry, (kind, first, sectors)) in mbr[446..].chunks_mut(16).zip(entries) {
+            entry[4] = kind;
+            entry[8..].copy_from_slice(&(first | sectors << 32).to_le_bytes());
+        }
+        mbr[510..].copy_from_slice(&[0x55, 0xaa]);
+        // One sector per cluster.
+        fat[13] = 1;
+        disk.write(0, &mbr);
+        disk.write(PARTITIONS[0], &fat);
+        disk.write(PARTITIONS[1 + EARLIER_SLOT], &[3; SECTOR_BYTES]);
+
+        let (mut end, mut journal) = (0, 0);
+        while let Ok(start) = seek(&file, SeekFrom::Data(end)) {
+            end = seek(&file, SeekFrom::Hole(start)).unwrap();
+            let mut bytes = vec![0; (end - start) as usize];
+            file.read_exact_at(&mut bytes, start).unwrap();
+            let first = VOLUMES_START + start / SECTOR_BYTES as u64;
+            disk.write(first, &bytes);
+            let is_header = |sector: &[u8]| sector[8..].starts_with(b"HEARTHJB");
+            if let Some(header) = bytes.chunks(SECTOR_BYTES).position(is_header) {
+                journal = first + header as u64;
+            }
+        }
+        let pages = snapshot_pages(&disk.read(journal, JOURNAL_SECTORS));
+        let card = Self {
+            disk,
+            pages,
+            journal,
+        };
+        card.choose(BootChoice::Usual(EARLIER_SLOT));
+        card
+    }
+
+    pub fn choice(&self) -> BootChoice {
+        BootChoice::read(&self.disk.read(CHOICE_SECTOR, 1).try_into().unwrap()).unwrap()
+    }
+
+    pub fn choose(&self, choice: BootChoice) {
+        self.disk.write(CHOICE_SECTOR, &choice.sector());
+    }
+
+    /// Whether 0.3.0 can use it as it could `before`. A pool may have applied its log since, in that release's format.
+    pub fn is_as_usable_as(&self, before: &FakeDisk) -> bool {
+        let journal = |disk: &FakeDisk| disk.read(self.journal, JOURNAL_SECTORS);
+        let has_earlier_pool = || {
+            let (pool, copy) = (BoardPool::new(), self.disk.image());
+            copy.open(&pool);
+            pool.lock().unwrap().pool().has_earlier_version()
+        };
+        self.disk.equals(before) || journal(&self.disk) == journal(before) && has_earlier_pool()
+    }
+
+    pub fn write_spare(&self, bytes: &[u8]) {
+        self.disk.write(PARTITIONS[1 + SPARE_SLOT], bytes);
+    }
+
+    /// The boot package in the spare partition, where it follows its length. It is empty if that is erased.
+    pub fn spare_package(&self) -> Vec<u8> {
+        let partition = self.disk.read(PARTITIONS[1 + SPARE_SLOT], SLOT_SECTORS);
+        let (length, rest) = partition.split_first_chunk().unwrap();
+        rest[..u64::from_le_bytes(*length) as usize].into()
+    }
+}
+
+/// Finds the pages among the first records of a journal's area (`convert/src/journal/area.rs`).
+fn snapshot_pages(area: &[u8]) -> Vec<Vec<u8>> {
+    const PAGE: u8 = 2;
+    let bodies = area
+        .chunks(SECTOR_BYTES)
+        .skip(1)
+        .map(|it| &it[8..SECTOR_BYTES - 8]);
+    let bytes = Vec::from_iter(bodies).concat();
+    let (mut rest, mut pages) = (&bytes[..], Vec::new());
+    loop {
+        let (length, behind) = rest.split_first_chunk().unwrap();
+        let record;
+        (record, rest) = behind.split_at(u16::from_le_bytes(*length).into());
+        match record {
+            [PAGE, page @ .., _, _, _, _, _, _, _, _] => pages.push(page.to_vec()),
+            _ if pages.is_empty() => {}
+            _ => return pages,
+        }
+    }
+}
