@@ -106,6 +106,8 @@ impl Conversion {
         match (is_led, self.hosts(self.survey.earlier).is_empty()) {
             (_, true) => Ok(()),
             (true, false) => kept_config::check_current(client, &self.view),
+            // Past the point of no return, a refusal would only keep the guests off.
+            (false, false) if self.survey.is_state_converted() => Ok(()),
             (false, false) => {
                 kept_config::check_current(&mut self.earlier, &self.view).map_err(|error| {
                     error.map_message(|why| {

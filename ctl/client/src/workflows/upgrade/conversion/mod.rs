@@ -78,7 +78,7 @@ impl Conversion {
         if is_rolling || (unconverted | survey.awaiting_return()).is_empty() {
             return Ok(None);
         }
-        let view = match survey.has_leader() || survey.earlier.is_empty() {
+        let view = match survey.is_state_converted() {
             true => client.view()?,
             false => earlier.view()?,
         };
@@ -163,7 +163,10 @@ impl Conversion {
     fn stale_trials(&self) -> BoardSet {
         let on_trial = self.survey.on_trial & self.participants();
         let may_have_failed = !self.absent().is_empty() && self.hosts(self.survey.kept).is_empty();
+        // Only 0.3.0 can tell whether such a board has a disk that the new image fails to recognise.
+        let lacks_disk = !self.survey.standing_aside().covers(on_trial);
         let is_stale = may_have_failed
+            || lacks_disk
             || !self.hosts(self.survey.earlier).is_empty()
             || !(on_trial & self.with_other_image).is_empty();
         if is_stale { on_trial } else { BoardSet(0) }
@@ -248,8 +251,8 @@ impl Conversion {
                 kind: DowntimeKind::Reform,
                 guest: None,
                 text: format!(
-                    "the cluster is re-formed without {0}. Make sure that {0} is off. Guests whose only current copy \
-                     is there wait until it is back and upgraded",
+                    "the cluster is re-formed without {0}. Make sure that {0} is off. Guests whose copy there is in \
+                     sync wait until it is back and upgraded, or for `hearth volume force`",
                     absent.name
                 ),
             });

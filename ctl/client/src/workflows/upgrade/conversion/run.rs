@@ -18,7 +18,7 @@ use crate::workflows::upgrade::claim::UpgradeClaim;
 use crate::workflows::upgrade::rollout::{SETTLE_TIMEOUT, has_rejoined};
 use crate::workflows::upgrade::sd_card::request_step;
 use crate::workflows::upgrade::{UpgradeHost, Upgraded};
-use crate::{Client, Code, Result, Waited};
+use crate::{Client, ClusterView, Code, Result, Waited};
 
 /// How long the cluster may take to return, which includes the operator's restart of a witness.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -53,6 +53,15 @@ impl Conversion {
             };
             claim.release(&mut self.earlier);
             report.done = format!("{}. The upgrade stops here: {outcome}", error.message);
+            let is_past_return =
+                !self.hosts(self.survey.kept).is_empty() && !self.is_quorum(trying);
+            if is_past_return && !self.survey.has_leader() {
+                let names = board_names(&self.view, trying);
+                report.next.push(format!(
+                    "the other boards have this release, and no guest runs while they wait for {names}: switch \
+                     {names} off, and repeat the command"
+                ));
+            }
             return Ok(report);
         }
         if !trying.is_empty() {
@@ -67,8 +76,9 @@ impl Conversion {
             report.done = format!("{}. {REPEAT}", error.message);
             return Ok(report);
         }
-        report.next.extend(self.await_guests(client)?);
+        let late = self.await_guests(client)?;
         self.conclude(&mut report);
+        report.next.extend(late);
         Ok(report)
     }
 
@@ -134,7 +144,8 @@ impl Conversion {
             .collect())
     }
 
-    /// Waits for the guests that ran before, and for the server guest. Returns a sentence for each that does not run.
+    /// Waits for the guests that ran before, and for the server guest. Returns a sentence for each that does not run,
+    /// and after a reform for each that should.
     fn await_guests(&self, client: &mut Client) -> Result<Vec<String>> {
         let before = &self.view;
         let ran = before
@@ -143,24 +154,26 @@ impl Conversion {
             .iter()
             .filter(|_| self.stops_guests());
         let names = Vec::from_iter(ran.map(|it| before.guest_name(it)));
-        let waited = wait_until(client, Some(SETTLE_TIMEOUT), &mut |view| {
+        let late = |view: &ClusterView, lists_all: bool| {
             let server = server_guest(&view.state);
             let late = view.state.guests().filter(|(id, _, guest)| {
-                let is_awaited = server == Some(*id) || names.iter().any(|it| guest.name == **it);
-                is_awaited && guest.wanted == Wanted::Running && guest.phase != Phase::Running
+                let is_listed =
+                    lists_all || server == Some(*id) || names.iter().any(|it| guest.name == **it);
+                is_listed && guest.wanted == Wanted::Running && guest.phase != Phase::Running
             });
-            late.map(|it| {
+            Vec::from_iter(late.map(|it| {
                 format!(
                     "guest {0} does not run yet: see `hearth why {0}`",
                     it.2.name
                 )
-            })
-            .collect()
-        })?;
-        Ok(match waited {
-            Waited::Complete => Vec::new(),
-            Waited::Cancelled(late) | Waited::TimedOut(late) => late,
-        })
+            }))
+        };
+        Ok(
+            match wait_until(client, Some(SETTLE_TIMEOUT), &mut |view| late(view, false))? {
+                Waited::Cancelled(late) => late,
+                _ => late(&client.view()?, !self.absent().is_empty()),
+            },
+        )
     }
 
     fn conclude(&self, report: &mut Upgraded) {

@@ -62,6 +62,14 @@ impl Survey {
         self.statuses().any(|it| it.1.leader.is_some())
     }
 
+    /// True if the cluster state is to be read from this release. A board of 0.3.0 without a leader may have been away
+    /// for long.
+    pub fn is_state_converted(&self) -> bool {
+        self.has_leader()
+            || self.earlier.is_empty()
+            || !self.has_earlier_leader && !self.awaiting_return().is_empty()
+    }
+
     /// The boards that leave their disks alone, and take no part in any cluster.
     pub fn standing_aside(&self) -> BoardSet {
         let is_aside = |it: &(_, &Status)| it.1.memory.0 == 0 && it.1.era.is_blank();

@@ -161,6 +161,23 @@ fn a_trial_that_fails_on_one_board_takes_all_back() {
 }
 
 #[test]
+fn a_late_board_that_fails_its_trial_leaves_the_cluster_running() {
+    let tool = Tool::start(POOLS);
+    with_site(|it| it.turn_off(GAMMA));
+    upgrade(&tool).unwrap();
+    with_site(|it| {
+        it.hanging = Some(GAMMA);
+        it.turn_on(GAMMA);
+    });
+    wait(10);
+
+    let report = upgrade(&tool).unwrap();
+
+    assert!(!report.complete && report.next.is_empty(), "{report:?}");
+    assert!(tool.client().view().unwrap().leader.is_some());
+}
+
+#[test]
 fn an_absent_voter_is_left_out_and_upgraded_when_it_returns() {
     let tool = Tool::start(POOLS);
     let with_all = plan(&tool).unwrap();
