@@ -2,7 +2,7 @@
 //! meant, because replication overwrites all others with that one.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::state::types::{BootMethod, Volume, VolumeKind};
+use cluster_proto::state::types::{BootMethod, DetachedVolume, Volume, VolumeKind};
 use hearth_pack::digest;
 use storage::VolumeName;
 
@@ -212,7 +212,13 @@ impl<'a> Survey<'a> {
             }
             let kept = self.view.state.kept_volumes().find(|it| it.id == found.id);
             // The guest gets that very volume, from a copy that has all its data.
-            if kept.is_some_and(|it| !self.holders(it.current & boards, name).is_empty()) {
+            let has_all = |kept: &DetachedVolume| {
+                let mut own = (kept.current & boards)
+                    .iter()
+                    .filter_map(|it| self.copy_on(it, name));
+                own.any(|it| !kept.current.has(*board) || it.version == found.version)
+            };
+            if kept.is_some_and(has_all) {
                 continue;
             }
             let users = self.other_users(volume, BoardSet::of(*board));

@@ -1,7 +1,7 @@
 //! The survey's part for datasets that the cluster does not know as copies of the volume that a guest is to have.
 
 use cluster_proto::ids::BoardSet;
-use cluster_proto::state::types::{Volume, VolumeKind};
+use cluster_proto::state::types::{DetachedVolume, Volume, VolumeKind};
 use storage::VolumeName;
 
 use super::survey::Survey;
@@ -96,7 +96,6 @@ impl Survey<'_> {
         );
         let copies = || holders.iter().filter_map(|it| self.copy_on(it, name));
         let (all, current) = match state.kept_volumes().find(|it| Some(it.id) == id) {
-            // Only that board could show that the others have old disks.
             Some(kept) if !self.silent(kept.current).is_empty() => return None,
             Some(kept) if copies().all(|it| it.id == kept.id) => {
                 (kept.boards, kept.current & holders)
@@ -139,22 +138,33 @@ impl Survey<'_> {
         Err(refusal(Code::AlreadyExists, why))
     }
 
-    /// Refuses a name that a kept volume has, while all boards that may have its newest data are away.
+    /// Refuses a name that a kept volume has, while all boards that may have its newest data are away. A new guest needs
+    /// each board with a current copy, since only that could show that the others have old disks.
     pub(super) fn refuse_unreachable_kept(&self, volume: &Configured) -> Result<()> {
         let name = &volume.name;
+        let is_unreachable = |it: &DetachedVolume| {
+            self.silent(it.newest()) == it.newest()
+                || volume.id.is_none() && !self.silent(it.current).is_empty()
+        };
         let mut kept = self.view.state.kept_volumes();
-        let found =
-            kept.find(|it| it.name == name.as_str() && self.silent(it.newest()) == it.newest());
+        let found = kept.find(|it| it.name == name.as_str() && is_unreachable(it));
         let Some(kept) = found.filter(|_| !volume.is_container_image()) else {
             return Ok(());
+        };
+        let away = self.silent(kept.newest());
+        // Without its newest copies the others would pass for the volume.
+        let given_up = if away == kept.newest() {
+            kept.boards
+        } else {
+            away
         };
         let why = format!(
             "guest {} would get the volume {name}, which is kept on {}. That board does not answer, or has no disk with \
              volumes: bring it back, choose another `volume`, or give that one up with `hearth volume remove {name} \
              --board {}`",
             volume.guest,
-            board_names(self.view, kept.newest()),
-            name_list(self.view, &Vec::from_iter(kept.boards.iter())).join(",")
+            board_names(self.view, away),
+            name_list(self.view, &Vec::from_iter(given_up.iter())).join(",")
         );
         Err(refusal(Code::Unreachable, why))
     }
