@@ -128,6 +128,10 @@ impl Owner {
                 self.boards_off().is_empty() || facts.guest(subject).is_some_and(is_current)
             }
             ("volume remove", _) => {
+                let mut off = self.boards_off().into_iter();
+                if off.any(|it| line.contains(BOARD_NAMES[it])) {
+                    return false;
+                }
                 self.accept_removal(&facts, subject, board);
                 true
             }

@@ -6,7 +6,7 @@ use std::process::Command;
 ///
 /// In the last four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy
 /// beside a new one, or has old copies while its current one is away.
-const SEEDS: [u32; 9] = [5, 6, 9, 14, 18, 1_005, 1_014, 5_008, 5_079];
+const SEEDS: [u32; 9] = [5, 6, 9, 18, 21, 1_005, 1_014, 5_008, 5_079];
 
 #[test]
 fn fixed_histories_break_no_rule() {
