@@ -17,7 +17,6 @@ pub mod plural;
 pub mod private;
 #[cfg(feature = "cli")]
 pub mod process;
-#[cfg(feature = "cli")]
 pub mod progress;
 pub mod report;
 pub mod size;
