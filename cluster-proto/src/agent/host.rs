@@ -376,14 +376,15 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// How much a tool has uploaded of the restore `id`.
     fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress;
 
-    /// Begins to stream a running guest to the tool at `at`, which saves it to a file. Returns the message for the
-    /// tool, if there is one; a repeated call returns how the save ended.
+    /// Begins to stream a running guest to the tool at `at`, which saves it to a file and uses the key with that
+    /// `key_tag`. Returns the message for the tool, if there is one; a repeated call returns how the save ended.
     fn save(
         &mut self,
         guest: GuestId,
         epoch: Epoch,
         id: MigrationId,
         at: Destination,
+        key_tag: u32,
     ) -> Option<SaveRefusal>;
 
     /// Pauses a copy's vCPUs at once, even if it is still starting.
@@ -516,6 +517,7 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> GuestHost<B, G
         _: Epoch,
         _: MigrationId,
         _: Destination,
+        _: u32,
     ) -> Option<SaveRefusal> {
         Some(SaveRefusal::NotHere)
     }

@@ -178,7 +178,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(ServiceMessage::Save { guest, epoch, id }) => {
                 let at = self.peers.find(Recipient::One(from));
                 if let (Party::Operator(_), Some(at), true) = (from, at, id.is_of_file())
-                    && let Some(why) = host.save(guest, epoch, id, at)
+                    && let Some(why) = host.save(guest, epoch, id, at, self.node.key_tag_of(from))
                 {
                     self.send_message(from, &ServiceMessage::NotSaved { guest, id, why }, host);
                 }

@@ -2,7 +2,7 @@
 //!
 //! A board that has both takes frames under either, and speaks to each board and tool under the newest that that one
 //! has shown; what is for everybody goes out under both. When it has heard every board that the cluster state knows
-//! under the new key, it refuses the former.
+//! under the new key, or the cluster state says that the former is retired, it refuses that.
 
 use super::Node;
 use crate::ids::{BoardId, Incarnation};
@@ -113,6 +113,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.keys.former.is_some()
     }
 
+    /// The cluster tag of the key under which this tool speaks.
+    pub(crate) fn key_tag_of(&self, tool: Party) -> u32 {
+        let age = match tool {
+            Party::Operator(number) => self.operators.key_of(number),
+            Party::Board(_) => None,
+        };
+        self.keys.of(age.unwrap_or(KeyAge::Present)).cluster
+    }
+
     /// Whether `message` goes out to `to` under that key, too.
     pub(super) fn is_sent_under(&self, age: KeyAge, to: Recipient, message: &Message<'_>) -> bool {
         if self.keys.former.is_none() {
@@ -134,7 +143,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         shown.is_none_or(|shown| shown == age)
     }
 
-    /// Refuses the former key once nobody needs it.
+    /// Refuses the former key once nobody needs it, or an operator has retired it.
     pub(super) fn retire_former_key(&mut self) {
         let has_new = |board: BoardId| {
             let peer = self.peers.get(board.at());
@@ -142,9 +151,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             board == self.board || met.is_some_and(|peer| peer.key == KeyAge::Present)
         };
         let knows_all = self.cluster_state.index.0 > 0;
-        if self.keys.former.is_some()
-            && knows_all
-            && self.cluster_state.boards().all(|it| has_new(it.0))
+        let is_unneeded = || knows_all && self.cluster_state.boards().all(|it| has_new(it.0));
+        if let Some(former) = &self.keys.former
+            && (self.cluster_state.retired_key == Some(former.cluster) || is_unneeded())
         {
             self.keys.former = None;
         }

@@ -162,6 +162,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::LackVolumes { guest, board } => self.record_missing(*guest, *board),
             Operation::RecordVolume { volume } => self.record_volume(volume),
             Operation::DeleteVolume { id, name, boards } => self.delete_volume(*id, name, *boards),
+            Operation::RetireKey { tag } => {
+                self.retired_key = Some(*tag);
+                Ok(NO_NUMBER)
+            }
             Operation::ConfirmAbsent { board, volumes } => Ok(self.confirm_absent(*board, volumes)),
             Operation::SetManager { guest, manager } => self.set_manager(*guest, *manager),
             Operation::CreateService { spec } => self.create_service(spec),

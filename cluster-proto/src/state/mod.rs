@@ -122,6 +122,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub staged: Vec<DraftPart, STAGED_PARTS>,
     /// The cluster's ID, which the first board that joins it decides. A reform keeps it, and a new founding does not.
     pub cluster_id: Option<Uid>,
+    /// The tag of the last key that an operator has retired. Boot packages may still have it as their former key.
+    pub retired_key: Option<u32>,
     /// The log index of the last entry that has added a local or replicated volume.
     pub volumes_added_at: Index,
     /// The images.
@@ -247,6 +249,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 definitions: [const { None }; G],
                 staged: Vec::new(),
                 cluster_id: None,
+                retired_key: None,
                 volumes_added_at: Index(0),
                 images: Images::new(),
                 events: Ring::new(),
@@ -284,6 +287,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.definitions.fill(None);
         self.staged.clear();
         self.cluster_id = None;
+        self.retired_key = None;
         self.volumes_added_at = Index(0);
         self.images.clear();
         self.events.clear();
@@ -403,6 +407,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             definitions,
             staged,
             cluster_id,
+            retired_key,
             volumes_added_at,
             images,
             events,
@@ -436,6 +441,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.definitions.clone_from_slice(definitions);
         self.staged.clone_from(staged);
         self.cluster_id = *cluster_id;
+        self.retired_key = *retired_key;
         self.volumes_added_at = *volumes_added_at;
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.backup_damage_at = *backup_damage_at;

@@ -484,6 +484,11 @@ tagged! {
             /// The volumes.
             volumes: AbsentVolumes,
         },
+        /// Ends a key rotation. Boards refuse that former key from now on, whoever still needs it.
+        76 => RetireKey {
+            /// The key's cluster tag.
+            tag: u32,
+        },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
         65 => Stop {
             /// The guest.

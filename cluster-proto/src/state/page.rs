@@ -208,6 +208,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.disarmed.put(to)?;
         self.settings.put(to)?;
         self.cluster_id.put(to)?;
+        self.retired_key.put(to)?;
         self.volumes_added_at.put(to)?;
         self.rejoin_grace_ms.put(to)?;
         self.backup_damage_at.put(to)?;
@@ -299,6 +300,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.disarmed = Wire::get(from)?;
         self.settings = Wire::get(from)?;
         self.cluster_id = Wire::get(from)?;
+        self.retired_key = Wire::get(from)?;
         self.volumes_added_at = Wire::get(from)?;
         self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
         self.backup_damage_at = Wire::get(from)?;

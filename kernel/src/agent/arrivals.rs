@@ -11,7 +11,7 @@ use core::net::Ipv4Addr;
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::agent::{AgentHost, ArrivalStatus};
-use cluster_proto::bulk::frame::{Body, StreamId, StreamKey, peek};
+use cluster_proto::bulk::frame::{Body, StreamId, StreamKey, StreamSecret, peek};
 use cluster_proto::bulk::{Ack, ReceiverStatus, Refusal};
 use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId};
@@ -90,15 +90,17 @@ fn authenticate(
     frame: &[u8],
 ) -> Option<StreamKey> {
     let (stream, _) = peek(frame)?;
+    let is_authentic = |key: &StreamKey| Plaintext::new().read(Some(keyring), key, frame).is_some();
+    if !stream.id.is_of_file() {
+        return Some(state.secret.as_ref()?.stream(era, stream)).filter(is_authentic);
+    }
     // Streams between a tool and a board are not tied to an era.
-    let era = if stream.id.is_of_file() {
-        Era::BLANK
-    } else {
-        era
-    };
-    let key = state.secret.as_ref()?.stream(era, stream);
-    let is_authentic = Plaintext::new().read(Some(keyring), &key, frame).is_some();
-    is_authentic.then_some(key)
+    let secrets = state
+        .tool_keys()
+        .map(|it| StreamSecret::new(&it.key, it.cluster));
+    secrets
+        .map(|it| it.stream(Era::BLANK, stream))
+        .find(is_authentic)
 }
 
 /// Creates an empty guest and the task that fills it. The error is the status to send back.

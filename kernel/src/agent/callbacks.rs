@@ -172,8 +172,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         epoch: Epoch,
         id: MigrationId,
         at: Destination,
+        key_tag: u32,
     ) -> Option<SaveRefusal> {
-        saves::request(self.state, self.host, StreamId { guest, epoch, id }, at).err()
+        let stream = StreamId { guest, epoch, id };
+        saves::request(self.state, self.host, stream, at, key_tag).err()
     }
 
     fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress {

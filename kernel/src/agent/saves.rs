@@ -32,17 +32,20 @@ pub fn request(
     host: &impl TaskHost,
     stream: StreamId,
     tool: Destination,
+    key_tag: u32,
 ) -> Result<(), SaveRefusal> {
+    let key = state.tool_keys().find(|it| it.cluster == key_tag);
     let slot = state
         .slot_of(stream.guest, stream.epoch)
         .ok_or(SaveRefusal::NotHere)?;
-    let (Some(copy), Some(secret)) = (&mut state.copies[slot], &state.secret) else {
+    let (Some(copy), Some(key)) = (&mut state.copies[slot], key) else {
         return Err(SaveRefusal::NotHere);
     };
     if let Some(save) = copy.last_save.filter(|save| save.id == stream.id) {
         return save.failure.map_or(Ok(()), Err);
     }
-    let result = start(host, slot, copy, secret, stream.id, tool);
+    let secret = StreamSecret::new(&key.key, key.cluster);
+    let result = start(host, slot, copy, &secret, stream.id, tool);
     // `Busy` is not final: the next request tries again.
     if result != Err(SaveRefusal::Busy) {
         copy.last_save = Some(Save {

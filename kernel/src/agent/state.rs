@@ -95,6 +95,13 @@ impl AgentState {
             .is_some()
     }
 
+    /// The keys that a tool's stream may use. During a rotation it has either, whichever the boards' streams use.
+    pub fn tool_keys(&self) -> impl Iterator<Item = FrameKey> + use<> {
+        let [present, former] = self.keys;
+        let former = former.filter(|_| self.next_stream_key.is_some());
+        present.into_iter().chain(former)
+    }
+
     fn set_stream_key(&mut self, key: FrameKey) {
         self.secret = Some(Box::new(StreamSecret::new(&key.key, key.cluster)));
     }

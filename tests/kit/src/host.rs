@@ -295,6 +295,7 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         _: Epoch,
         _: MigrationId,
         _: Destination,
+        _: u32,
     ) -> Option<SaveRefusal> {
         // A fake guest has no memory to save.
         Some(if self.script.is_busy {

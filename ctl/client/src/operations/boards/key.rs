@@ -1,10 +1,16 @@
 //! Rotates the cluster's key. Both keys are valid until every board has been repacked with the new one.
 
+use cluster_proto::ids::BoardId;
+use cluster_proto::node::FrameKey;
+use cluster_proto::state::types::Operation;
 use hearth_pack::secret;
 use sha2::{Digest as _, Sha256};
 
+use crate::cluster::submit::submit;
 use crate::plan::executor::{Effects, Request, impl_plan, stale_plan};
 use crate::{Client, ClusterConfig, Code, ConfigSource, Done, Loss, LossKind, Planned, Result};
+
+const NOTHING_TO_DO: &str = "there is no former key: nothing to do";
 
 /// Makes a key in place of a missing one. Returns `None` if the key is there.
 ///
@@ -81,6 +87,17 @@ pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
     }
 }
 
+/// Has the boards refuse the key with that cluster `tag`, which their boot packages still have.
+fn retire(client: &mut Client, tag: u32, locked_out: &[String]) -> Result<()> {
+    let view = client.view()?;
+    let voters = view.state.membership.boards();
+    let is_locked_out = |it: &BoardId| locked_out.contains(&view.board_name(*it));
+    if 2 * voters.iter().filter(is_locked_out).count() >= voters.len() {
+        return Err(Code::Conflict.error("the voters with the new key are no quorum"));
+    }
+    submit(client, Operation::RetireKey { tag }).map(drop)
+}
+
 impl_plan!(FinishRotationPlan => Done);
 
 impl Request for FinishRotation {
@@ -97,13 +114,30 @@ impl Request for FinishRotation {
     }
 
     fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Done> {
-        let is_removed =
-            self.locked_out.is_some() && secret::forget_former(&client.config().key_file)?;
+        let (Some(locked_out), Some(former)) = (&self.locked_out, client.config().former_key)
+        else {
+            return Ok(Done::new(NOTHING_TO_DO));
+        };
+        let tag = FrameKey::new(former, client.outline.cluster.as_str()).cluster;
+        let is_retired = match retire(client, tag, locked_out) {
+            Ok(()) => true,
+            Err(error) if locked_out.is_empty() => return Err(error),
+            Err(error) => {
+                client.note(format!(
+                    "boards that have the former key go on accepting it: {error}"
+                ));
+                false
+            }
+        };
+        let is_removed = secret::forget_former(&client.config().key_file)?;
+        if client.key().cluster == tag && is_retired {
+            client.reconnect()?;
+        }
         Ok(Done::new(match is_removed {
             true => {
                 "the former key is removed; what is packed from now on does not have it any more"
             }
-            false => "there is no former key: nothing to do",
+            false => NOTHING_TO_DO,
         }))
     }
 }

@@ -22,6 +22,7 @@ mod identity;
 mod init_port;
 mod kept_config;
 mod key_guard;
+mod key_rotation;
 mod managed;
 mod members;
 mod membership;
