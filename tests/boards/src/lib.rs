@@ -17,6 +17,7 @@ mod boards;
 mod containers;
 mod disks;
 mod shared;
+mod sparse;
 mod udp;
 
 pub use boards::Boards;
@@ -26,6 +27,7 @@ pub use kernel::testing::disk_program::{Drive, Io};
 pub use kernel::testing::machine::log_to_stderr;
 pub use kernel::testing::tool_program::TOOL_KERNEL;
 pub use shared::{BoardsHandle, SharedBoards};
+pub use sparse::sparse_parts;
 pub use udp::UdpBoards;
 
 /// A kernel that prints `login:`, and then does the [`Io`] that the test asks for. It needs a NIC, a disk and 8 MiB.

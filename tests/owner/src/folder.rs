@@ -194,6 +194,31 @@ pub fn has(kind: &str, name: &str) -> bool {
     position(&parse(), kind, name).is_some()
 }
 
+/// The cluster's name.
+pub fn cluster_name() -> String {
+    parse()["cluster"]["name"].as_str().expect("a name").into()
+}
+
+/// Continues with a `released` configuration, but with the present one's settings and backups.
+pub fn take_over(released: &str) {
+    let (mut settings, mut document) = (
+        parse(),
+        released.parse::<DocumentMut>().expect("it is TOML"),
+    );
+    let name = document["cluster"]["name"].clone();
+    document.retain(|key, _| !["cluster", "backup", "lab"].contains(&key));
+    settings.remove("board");
+    settings["cluster"]["name"] = name;
+    set_configuration(&format!("{settings}\n{document}"));
+}
+
+/// Removes all tables of these kinds.
+pub fn remove_all(kinds: &[&str]) {
+    let mut document = parse();
+    document.retain(|key, _| !kinds.contains(&key));
+    set_configuration(&document.to_string());
+}
+
 /// The names of the file's guests.
 pub fn guest_names() -> Vec<String> {
     let document = parse();

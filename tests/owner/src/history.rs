@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+use crate::converted;
 use crate::coverage::Pairs;
 use crate::facts::{self, Facts};
 use crate::folder;
@@ -23,6 +24,8 @@ const MISHAP_ODDS: u8 = 4;
 const HASTE_ODDS: u8 = 4;
 /// A mishap comes after up to two to the power of this many datagrams.
 const MAX_MISHAP_EXPONENT: u32 = 8;
+/// One history in so many begins with a cluster of the last release.
+const CONVERSION_ODDS: u64 = 8;
 /// The boards' counters start at up to ten years.
 const MAX_UPTIME_US: u64 = 3_653 * 86_400 * 1_000_000;
 
@@ -42,6 +45,12 @@ pub struct Order {
     pub replay: Vec<Draw>,
     /// How many more are drawn from the seed.
     pub steps: usize,
+}
+
+impl Order {
+    fn is_converted(&self) -> bool {
+        self.seed % CONVERSION_ODDS == 3
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,7 +73,12 @@ pub fn live(order: &Order, root: &Path) -> Report {
     }));
     let uptime_us = fastrand::Rng::with_seed(!order.seed).u64(..MAX_UPTIME_US);
     let mut history = History {
-        owner: Owner::new(root, order.has_backups, Duration::from_micros(uptime_us)),
+        owner: Owner::new(
+            root,
+            order.has_backups,
+            order.is_converted(),
+            Duration::from_micros(uptime_us),
+        ),
         steps: Vec::new(),
     };
     let result = panic::catch_unwind(AssertUnwindSafe(|| history.run(order)));
@@ -96,8 +110,12 @@ struct History {
 
 impl History {
     fn run(&mut self, order: &Order) -> Result<(), Violation> {
+        if order.is_converted()
+            && let Err(Stop::Violation(violation)) = converted::move_in(&mut self.owner)
+        {
+            return Err(violation);
+        }
         self.owner.settle()?;
-        let own_datasets = rack::with(|it| it.boards.datasets(0));
         for draw in &order.replay {
             let kind = steps::all().find(|it| it.name == draw.kind);
             self.take(kind.expect("a known kind of step"), draw.seed)?;
@@ -108,7 +126,7 @@ impl History {
             self.take(draw_kind(&mut dice), dice.u64(..))?;
         }
         self.owner.step = Step::default();
-        match self.delete_everything(&own_datasets) {
+        match self.delete_everything() {
             Err(Stop::Violation(violation)) => Err(violation),
             _ => Ok(()),
         }
@@ -156,8 +174,8 @@ impl History {
         if is_hasty { Ok(()) } else { owner.settle() }
     }
 
-    /// Deletes all that the tool shows. The pools must then have only `own_datasets`, which a new board has too.
-    fn delete_everything(&mut self, own_datasets: &[String]) -> Outcome {
+    /// Deletes all that the tool shows. The pools must then have no volume or template.
+    fn delete_everything(&mut self) -> Outcome {
         let owner = &mut self.owner;
         events::end_faults(owner);
         owner.settle()?;
@@ -191,9 +209,7 @@ impl History {
         for board in facts.boards {
             let mut left = rack::with(|it| it.boards.datasets(board));
             // The cluster keeps its configuration as a boot image.
-            left.retain(|it| {
-                !it.starts_with("boot-image=") && (it == "first-data" || !own_datasets.contains(it))
-            });
+            left.retain(|it| !it.starts_with("boot-image="));
             Rule::NothingIsLeftBehind.ensure(left.is_empty(), || {
                 format!("{} has {left:?}", BOARD_NAMES[board])
             })?;

@@ -9,6 +9,7 @@
 
 mod advice;
 mod campaign;
+mod converted;
 mod coverage;
 mod facts;
 mod folder;

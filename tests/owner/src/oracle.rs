@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use test_boards::{Drive, Io, PageCache};
 
 use crate::facts::{Facts, Guest, Volume};
+use crate::owner::IO_TIMEOUT;
 use crate::rack::{self, BOARD_NAMES};
 use crate::trail::Trails;
 
@@ -331,6 +332,24 @@ impl Oracle {
             }
         }
         Ok(Some(stamp))
+    }
+
+    /// Takes what a running guest's volumes hold as their origin, and has the guest write their first stamps.
+    pub fn inherit(&mut self, guest: &Guest) -> Result<(), Violation> {
+        let board = guest.owner.expect("it was started");
+        for volume in &guest.volumes {
+            let image = rack::with(|it| it.boards.read(board, &volume.name, usize::MAX));
+            let image = image.expect("its board has it");
+            self.expect(&[(volume.name.clone(), [stamp_in(&image)].into())].into());
+            let without_trail = Volume {
+                has_trail: false,
+                ..volume.clone()
+            };
+            let has_answered = self.exercise_disks(&guest.name, &[without_trail], IO_TIMEOUT)?;
+            Rule::WellMeansProgress.ensure(has_answered, || format!("{} hangs", volume.name))?;
+            self.trails.set_origin(self.last_stamp, image);
+        }
+        Ok(())
     }
 
     /// Gives a container a stamp that it writes to its volume only when it is asked to shut down.

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use crate::converted;
 use crate::coverage::{Pairs, State};
 use crate::facts::{Facts, Guest, Mac};
 use crate::folder::{self, Folder};
 use crate::oracle::{Contents, Oracle, Rule, Violation};
-use crate::rack::{self, Mishap, Rack};
+use crate::rack::{self, BOARD_NAMES, Mishap, Rack};
 use crate::terminal::{Refusal, Terminal, list, run_parsed};
 use test_boards::FakeDisk;
 
@@ -116,22 +117,34 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Sets up a folder below `root`, and boots its one board.
-    pub fn new(root: &Path, has_backups: bool, uptime: Duration) -> Self {
-        let folder = Folder::create(root, has_backups);
-        folder::append(&folder::guest_table(
-            "first",
-            folder::Source::Empty,
-            1,
-            false,
-        ));
+    /// Sets up a folder below `root`, and boots its one board, or those of a cluster that `is_converted`.
+    pub fn new(root: &Path, has_backups: bool, is_converted: bool, uptime: Duration) -> Self {
+        let (folder, mut old_cards) = (Folder::create(root, has_backups), BTreeMap::new());
+        let cards = if is_converted {
+            let cards = converted::unpack();
+            old_cards.extend(cards.iter().map(FakeDisk::image).enumerate());
+            cards
+        } else {
+            folder::append(&folder::guest_table(
+                "first",
+                folder::Source::Empty,
+                1,
+                false,
+            ));
+            vec![rack::blank_card()]
+        };
         let mut terminal = Terminal::new();
-        let pack = terminal.parse("pack cluster.toml --board alpha -o alpha.cpio");
-        run_parsed(&pack.expect("it parses")).expect("the first configuration is valid");
-        Rack::boot(std::fs::read("alpha.cpio").expect("it was packed"), uptime);
+        let packages = BOARD_NAMES[..cards.len()].iter().map(|board| {
+            let pack = terminal.parse(&format!("pack cluster.toml --board {board} -o boot.cpio"));
+            run_parsed(&pack.expect("it parses")).expect("the first configuration is valid");
+            std::fs::read("boot.cpio").expect("it was packed")
+        });
+        Rack::boot(packages.collect(), cards, uptime);
         rack::sleep(REACTION);
-        let volume = terminal.run("volume create first-data --size 2M");
-        volume.expect("an empty pool takes a volume");
+        if !is_converted {
+            let volume = terminal.run("volume create first-data --size 2M");
+            volume.expect("an empty pool takes a volume");
+        }
         Self {
             dice: fastrand::Rng::with_seed(0),
             terminal,
@@ -146,7 +159,7 @@ impl Owner {
             may_pull_old_file: false,
             has_backups,
             has_template: false,
-            old_cards: BTreeMap::new(),
+            old_cards,
             restored_cards: BTreeSet::new(),
             kept: BTreeMap::new(),
             freed_name: None,

@@ -81,14 +81,14 @@ pub fn board_number(name: &str) -> usize {
 }
 
 impl Rack {
-    /// Creates this thread's rack, with its first board.
-    pub fn boot(package: Vec<u8>, uptime: Duration) {
+    /// Creates this thread's rack, with its first boards.
+    pub fn boot(packages: Vec<Vec<u8>>, cards: Vec<FakeDisk>, uptime: Duration) {
         Boards::advance_counters(uptime);
-        let mut boards = Boards::boot(vec![package.clone()], vec![blank_card()]);
+        let mut boards = Boards::boot(packages.clone(), cards);
         boards.skip_idle_time(true);
         RACK.set(Some(Self {
             boards,
-            packages: vec![package],
+            packages,
             on_trial: None,
             pending_mishap: None,
             uptime,

@@ -1,7 +1,8 @@
 //! What a whole volume must hold, given the stamp in its first sector.
 //!
 //! A guest also writes each stamp into a sector that no other stamp has. A volume therefore holds a *trail*: the stamp
-//! of its first sector, the one that this has replaced, and so on. All its other sectors are zeros.
+//! of its first sector, the one that this has replaced, and so on. All its other sectors are zeros, or what a
+//! converted volume has held.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -21,7 +22,11 @@ struct Write {
 }
 
 #[derive(Default)]
-pub struct Trails(BTreeMap<Stamp, Write>);
+pub struct Trails {
+    writes: BTreeMap<Stamp, Write>,
+    /// What volumes held before the stamp with which their trails begin, unless that was zeros.
+    origins: BTreeMap<Stamp, Vec<u8>>,
+}
 
 fn sector_of(stamp: Stamp) -> u64 {
     1 + stamp * STRIDE % SECTORS
@@ -32,7 +37,7 @@ impl Trails {
     pub fn begin(&mut self, stamp: Stamp, replaced: Stamp) -> u64 {
         assert!(stamp < SECTORS, "the history has more writes than sectors");
         let is_flushed = false;
-        self.0.insert(
+        self.writes.insert(
             stamp,
             Write {
                 replaced,
@@ -43,24 +48,33 @@ impl Trails {
     }
 
     pub fn note_flush(&mut self, stamp: Stamp) {
-        self.0.entry(stamp).and_modify(|it| it.is_flushed = true);
+        self.writes
+            .entry(stamp)
+            .and_modify(|it| it.is_flushed = true);
+    }
+
+    pub fn set_origin(&mut self, stamp: Stamp, image: Vec<u8>) {
+        self.origins.insert(stamp, image);
     }
 
     /// Describes the first sector of `volume` that does not fit its trail.
     pub fn find_mistake(&self, volume: &[u8]) -> Option<String> {
-        let earlier = |it: &Stamp| Some(self.0.get(it)?.replaced);
-        let trail = successors(Some(stamp_in(volume)), earlier);
-        let trail = trail.filter(|it| self.0.contains_key(it));
-        let trail = BTreeMap::from_iter(trail.map(|it| (sector_of(it), it)));
-        let is_unflushed = |it| self.0.get(&it).is_some_and(|write| !write.is_flushed);
+        let earlier = |it: &Stamp| Some(self.writes.get(it)?.replaced);
+        let mut trail = Vec::from_iter(successors(Some(stamp_in(volume)), earlier));
+        let origin = trail.pop().and_then(|it| self.origins.get(&it));
+        let trail = BTreeMap::from_iter(trail.into_iter().map(|it| (sector_of(it), it)));
+        let is_unflushed = |it| self.writes.get(&it).is_some_and(|write| !write.is_flushed);
+        let zeros = sector_with(NO_STAMP);
         let mut sectors = (0..).zip(volume.chunks(SECTOR_BYTES)).skip(1);
         sectors.find_map(|(number, bytes)| {
             let (found, expected) = (stamp_in(bytes), trail.get(&number).copied());
-            let is_right = found == expected.unwrap_or(NO_STAMP)
-                || found == NO_STAMP && expected.is_some_and(is_unflushed)
-                || is_unflushed(found) && sector_of(found) == number;
-            (!is_right || bytes != sector_with(found))
-                .then(|| format!("sector {number} has {found} instead of {expected:?}"))
+            let original = origin.and_then(|it| it.chunks(SECTOR_BYTES).nth(number as usize));
+            let is_untouched =
+                bytes == original.unwrap_or(&zeros) && expected.is_none_or(is_unflushed);
+            let may_be_there =
+                expected == Some(found) || is_unflushed(found) && sector_of(found) == number;
+            let is_right = is_untouched || may_be_there && bytes == sector_with(found);
+            (!is_right).then(|| format!("sector {number} has {found} instead of {expected:?}"))
         })
     }
 }

@@ -270,9 +270,10 @@ pub fn lose_folder(owner: &mut Owner) -> Outcome {
     let guests = Facts::read().guests.into_iter();
     let remembered = guests.filter_map(|it| Some((folder::table_of(&it.name)?, it.name)));
     let remembered = Vec::from_iter(remembered.filter(|_| owner.may_pull_old_file));
+    let cluster = folder::cluster_name();
     owner.folder.lose();
     owner.request(
-        &format!("config pull home --from 10.7.0.{}", board + 1),
+        &format!("config pull {cluster} --from 10.7.0.{}", board + 1),
         true,
     )?;
     folder::write_downloads();

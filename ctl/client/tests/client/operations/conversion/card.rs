@@ -1,14 +1,12 @@
 //! An SD card whose volumes and journal are those that 0.3.0 has left in `tests/releases`.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use disk_layout::partition::PARTITION_TYPE;
 use disk_layout::slots::{BOOT_TYPE, BootChoice};
 use kernel::pool::BoardPool;
-use rustix::fs::{SeekFrom, seek};
-use test_boards::FakeDisk;
+use test_boards::{FakeDisk, sparse_parts};
 
 const SECTOR_BYTES: usize = 512;
 pub const SLOT_SECTORS: u64 = 1024;
@@ -53,12 +51,9 @@ impl Card {
         disk.write(PARTITIONS[0], &fat);
         disk.write(PARTITIONS[1 + EARLIER_SLOT], &[3; SECTOR_BYTES]);
 
-        let (mut end, mut journal) = (0, 0);
-        while let Ok(start) = seek(&file, SeekFrom::Data(end)) {
-            end = seek(&file, SeekFrom::Hole(start)).unwrap();
-            let mut bytes = vec![0; (end - start) as usize];
-            file.read_exact_at(&mut bytes, start).unwrap();
-            let first = VOLUMES_START + start / SECTOR_BYTES as u64;
+        let mut journal = 0;
+        for (sector, bytes) in sparse_parts(&file) {
+            let first = VOLUMES_START + sector;
             disk.write(first, &bytes);
             let is_header = |sector: &[u8]| sector[8..].starts_with(b"HEARTHJB");
             if let Some(header) = bytes.chunks(SECTOR_BYTES).position(is_header) {
