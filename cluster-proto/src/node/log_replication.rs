@@ -504,7 +504,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.commit = index;
-        let membership_at = self.cluster_state.membership_at;
+        let (membership_at, retired_key) = (
+            self.cluster_state.membership_at,
+            self.cluster_state.retired_key,
+        );
         while self.cluster_state.index < self.commit {
             let next = self.cluster_state.index.next();
             let Some(entry) = self.log.get(next).cloned() else {
@@ -528,8 +531,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     .min(Index(self.log.last().0 - kept as u64)),
             );
         }
-        if self.cluster_state.membership_at > membership_at {
-            // After a reboot, recovery must know which voters to wait for.
+        if self.cluster_state.membership_at > membership_at
+            || self.cluster_state.retired_key != retired_key
+        {
+            // After a reboot, recovery must know which voters to wait for, and which key to refuse.
             self.persist_commit(out);
         }
         self.persist_commit_if_due(out);

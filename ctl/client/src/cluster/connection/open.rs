@@ -117,12 +117,17 @@ impl Client {
         Ok(None)
     }
 
+    /// Another client, which never falls back to the former key.
+    pub(crate) fn under_new_key(&self) -> Result<Self> {
+        Self::new(&self.config, &self.config.key, &self.environment)
+    }
+
     /// The boards and witnesses that do not answer under the new key; `None` unless the key is being rotated.
     pub fn without_new_key(&self) -> Result<Option<Vec<String>>> {
         if self.config.former_key.is_none() {
             return Ok(None);
         }
-        let mut client = Self::new(&self.config, &self.config.key, &self.environment)?;
+        let mut client = self.under_new_key()?;
         let mut silent = Vec::new();
         for board in self.outline.used() {
             let name = board.name.as_str();

@@ -87,15 +87,21 @@ pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
     }
 }
 
-/// Has the boards refuse the key with that cluster `tag`, which their boot packages still have.
-fn retire(client: &mut Client, tag: u32, locked_out: &[String]) -> Result<()> {
-    let view = client.view()?;
+/// Has the boards refuse the key with that cluster `tag`, which their boot packages still have. Returns false if that
+/// would cost them their quorum.
+fn retire(client: &Client, tag: u32) -> Result<bool> {
+    let client = &mut client.under_new_key()?;
+    let view = match client.view() {
+        Err(error) if error.code == Code::Unreachable => return Ok(false),
+        view => view?,
+    };
     let voters = view.state.membership.boards();
-    let is_locked_out = |it: &BoardId| locked_out.contains(&view.board_name(*it));
-    if 2 * voters.iter().filter(is_locked_out).count() >= voters.len() {
-        return Err(Code::Conflict.error("the voters with the new key are no quorum"));
+    // A board on trial may go back to a package that has only the former key.
+    let keeps_new_key = |it: &BoardId| view.report(*it).is_some_and(|it| !it.is_unconfirmed());
+    if view.era.is_blank() || 2 * voters.iter().filter(keeps_new_key).count() <= voters.len() {
+        return Ok(false);
     }
-    submit(client, Operation::RetireKey { tag }).map(drop)
+    submit(client, Operation::RetireKey { tag }).map(|_| true)
 }
 
 impl_plan!(FinishRotationPlan => Done);
@@ -114,21 +120,19 @@ impl Request for FinishRotation {
     }
 
     fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Done> {
-        let (Some(locked_out), Some(former)) = (&self.locked_out, client.config().former_key)
-        else {
+        let Some(former) = self.locked_out.as_ref().and(client.config().former_key) else {
             return Ok(Done::new(NOTHING_TO_DO));
         };
         let tag = FrameKey::new(former, client.outline.cluster.as_str()).cluster;
-        let is_retired = match retire(client, tag, locked_out) {
-            Ok(()) => true,
-            Err(error) if locked_out.is_empty() => return Err(error),
-            Err(error) => {
-                client.note(format!(
-                    "boards that have the former key go on accepting it: {error}"
-                ));
-                false
-            }
-        };
+        // After a renewal that was cut short, the former key is the one in use.
+        let is_replaced = former != client.config().key;
+        let is_retired = is_replaced && retire(client, tag)?;
+        if is_replaced && !is_retired {
+            client.note(
+                "no quorum of voters has the new key, so a board may accept the former one until `hearth upgrade` or \
+                 `hearth flash --update` has repacked it",
+            );
+        }
         let is_removed = secret::forget_former(&client.config().key_file)?;
         if client.key().cluster == tag && is_retired {
             client.reconnect()?;

@@ -51,6 +51,20 @@ fn a_guest_is_saved_and_restored_while_a_board_lacks_the_new_key() {
 }
 
 #[test]
+fn a_renewal_that_was_cut_short_retires_no_key() {
+    let rig = Rig::real(GUESTS);
+    rig.connect();
+    fs::copy(rig.path("cluster.key"), rig.path("cluster.key.former")).unwrap();
+    let client = &mut rig.client();
+    key::plan_finish(client, false)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    assert!(!rig.path("cluster.key.former").exists());
+    assert_eq!(client.view().unwrap().state.retired_key, None);
+}
+
+#[test]
 fn the_former_key_opens_nothing_once_it_is_retired_without_a_board() {
     let rig = rotated_without_gamma();
     let (current, former) = (rig.path("cluster.key"), rig.path("cluster.key.former"));
