@@ -138,8 +138,8 @@ impl Survey<'_> {
         Err(refusal(Code::AlreadyExists, why))
     }
 
-    /// Refuses a name that a kept volume has, while all boards that may have its newest data are away. A new guest needs
-    /// each board with a current copy, since only that could show that the others have old disks.
+    /// Refuses a name that a kept volume has, while all boards that may have its newest data are away. A new guest
+    /// needs each board with a current copy, since only that could show that the others have old disks.
     pub(super) fn refuse_unreachable_kept(&self, volume: &Configured) -> Result<()> {
         let name = &volume.name;
         let is_unreachable = |it: &DetachedVolume| {
