@@ -2,6 +2,7 @@
 
 mod agent;
 mod backups;
+mod blank_volumes;
 mod client;
 mod codec;
 mod conversion;

@@ -1,6 +1,6 @@
 //! The capacities of one board, and the protocol's types at the sizes that a board uses.
 
-use cluster_proto::agent::Agent;
+use cluster_proto::agent::{Agent, VolumeJobs};
 use cluster_proto::bulk;
 use cluster_proto::limits::{BOARD_GUESTS, BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::state::ClusterState;
@@ -24,5 +24,7 @@ pub(crate) const LAP_CHUNKS: u32 = match cfg!(any(test, feature = "testing")) {
 
 /// A board's copy of the replicated cluster state.
 pub type BoardClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
+/// The copies that a board creates and grows.
+pub type BoardVolumeJobs<'a> = VolumeJobs<'a, BOARDS, GUESTS, VOLUMES>;
 /// The protocol's state machine for one board.
 pub type BoardAgent = Agent<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;

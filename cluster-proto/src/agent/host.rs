@@ -310,8 +310,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// is this board and the guest.
     fn remove_former_replica(&mut self, _: &ClusterState<B, G, D>, _: (BoardId, GuestId)) {}
 
-    /// Makes this board's pool match the cluster state: it creates the volumes of
-    /// [new members](ClusterState::is_new_member), marks datasets that have no ID, and deletes
+    /// Makes this board's pool match the cluster state: it [creates and grows](super::VolumeJobs) guests' volumes,
+    /// marks datasets that have no ID, and deletes
     /// [deleted](crate::state::types::CopyRole::Deleted) ones. It is called after each log entry and every few seconds.
     fn reconcile_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) -> Reconciled {
         Reconciled::default()

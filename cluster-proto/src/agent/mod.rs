@@ -35,6 +35,7 @@ mod services;
 mod tests;
 mod twin;
 mod upgrade_lock;
+mod volume_jobs;
 
 use heapless::Deque;
 
@@ -63,6 +64,7 @@ use repairs::Repairs;
 pub use repairs::{Provision, Reconciled};
 use twin::TwinDetector;
 use upgrade_lock::UpgradeLock;
+pub use volume_jobs::VolumeJobs;
 
 /// How long a start waits without progress for an image, or for a tool's upload.
 const START_TIMEOUT: Span = Span::millis(5_000);

@@ -11,7 +11,9 @@ use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
 use crate::node::Footprints;
 use crate::state::readiness::Readiness;
 use crate::state::readiness::keeps_volumes;
-use crate::state::types::{AbsentVolumes, DiskSummary, Operation, Phase, Replica, ReplicaObstacle};
+use crate::state::types::{
+    AbsentVolumes, DiskSummary, Operation, Phase, Replica, ReplicaObstacle, Revision,
+};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
@@ -39,8 +41,10 @@ pub enum Provision {
 pub struct Reconciled {
     /// The detached volumes that name this board, and of which its pool has nothing to keep or to delete.
     pub absent: AbsentVolumes,
-    /// A deletion has yet to end.
-    pub is_deleting: bool,
+    /// A guest whose blank volumes this board has created, and has yet to confirm.
+    pub created: Option<GuestId>,
+    /// A deletion or a creation has yet to end.
+    pub is_busy: bool,
 }
 
 /// What a board remembers between two looks. Vacancies are timed by a clock that stands still during outages.
@@ -52,6 +56,8 @@ pub(super) struct Repairs<const G: usize> {
     reconciled: Option<Index>,
     /// The volumes that this board has reported as absent since then.
     absent: AbsentVolumes,
+    /// The guest's revision whose blank volumes it has last confirmed since then.
+    confirmed: Option<Revision>,
     vacant: [Option<Vacant>; G],
     pub(super) keepers: [Option<KeeperTimer>; G],
     /// For each guest, the tenure in which this board has had a copy with no write that the others lack.
@@ -81,6 +87,7 @@ impl<const G: usize> Repairs<G> {
         filled_at: Micros(0),
         reconciled: None,
         absent: AbsentVolumes::new(),
+        confirmed: None,
         vacant: [None; G],
         keepers: [None; G],
         subset_in: [None; G],
@@ -94,6 +101,7 @@ impl<const G: usize> Repairs<G> {
         (self.polled_at, self.filled_at) = (Micros(0), Micros(0));
         self.reconciled = None;
         self.absent.clear();
+        self.confirmed = None;
         self.vacant.fill(None);
         self.keepers.fill(None);
         self.subset_in.fill(None);
@@ -132,9 +140,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (state, board) = (self.node.cluster_state(), self.node.board());
         let Reconciled {
             absent,
-            is_deleting,
+            created,
+            is_busy,
         } = host.reconcile_volumes(state, board);
-        self.repairs.reconciled = (!is_deleting).then_some(state.index);
+        self.repairs.reconciled = (!is_busy).then_some(state.index);
+        let revision = created.and_then(|it| Some(state.guest(it)?.revision));
+        if let Some((guest, expected)) = created.zip(revision)
+            && revision != self.repairs.confirmed
+        {
+            let confirmation = Operation::ConfirmCreated {
+                guest,
+                expected,
+                board,
+            };
+            self.request_operation(confirmation, host);
+        }
+        self.repairs.confirmed = revision;
         if !absent.is_empty() && absent != self.repairs.absent {
             let volumes = absent.clone();
             self.request_operation(Operation::ConfirmAbsent { board, volumes }, host);
@@ -176,6 +197,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         (self.repairs.polled_at, self.repairs.reconciled) = (self.now, None);
         self.repairs.absent.clear();
+        self.repairs.confirmed = None;
         self.report_disk(host);
         let mut first = None;
         for at in 0..self.node.copy_slots() {

@@ -27,6 +27,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.advance_cluster_shutdown();
         }
         self.promote_pending_changes();
+        self.end_created_blanks();
         self.reconcile_keepers();
         self.finish_replica_moves();
         // These two are frequent, and affect no standby, service or group.

@@ -166,6 +166,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.retired_key = Some(*tag);
                 Ok(NO_NUMBER)
             }
+            Operation::ConfirmCreated {
+                guest,
+                expected,
+                board,
+            } => self.confirm_created(*guest, *expected, *board),
+            Operation::GrowVolume { guest, volume, mib } => self.grow_volume(*guest, *volume, *mib),
             Operation::ConfirmAbsent { board, volumes } => Ok(self.confirm_absent(*board, volumes)),
             Operation::SetManager { guest, manager } => self.set_manager(*guest, *manager),
             Operation::CreateService { spec } => self.create_service(spec),

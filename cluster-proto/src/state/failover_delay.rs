@@ -41,11 +41,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         board: BoardId,
     ) -> Option<(PendingChange, &Definition)> {
         let guest = self.guest(id)?;
-        let change = guest.pending?;
+        let change = self.pending_change(id)?;
         let is_provided = |boards| !(self.with_data(id) & boards).is_empty();
         if guest.owner == board
             || !self.awaits_board(id)
             || !change.provided_on.is_none_or(is_provided)
+            || self.awaits_blank_volume(id)
         {
             return None;
         }

@@ -88,6 +88,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         self.clear_in_sync_sets();
         self.doubt_detached();
+        self.doubt_blanks();
         self.finish_shutdowns();
         // A majority has restarted, so the power has been off.
         self.resume_cluster(keeper);

@@ -78,7 +78,8 @@ record! {
         definition: DefinitionSlot,
         /// Where its replicated volumes go; `None` if it has none, or keeps one that the guest has now.
         replicas: Option<ReplicaPlan>,
-        /// The boards that have the replicated volumes which it adds to the guest's set; `None` if that is unknown.
+        /// The boards that have the replicated volumes which it adds to the guest's set, apart from blank ones; `None`
+        /// if that is unknown.
         provided_on: Option<BoardSet>,
     }
 }
@@ -170,6 +171,8 @@ record! {
         keeping: Keeping,
         /// The boards from which an operator has moved a copy away. What is left there may become a copy again.
         vacated: BoardSet,
+        /// The boards that have confirmed their copies of all its blank volumes.
+        created_on: BoardSet,
         /// Its latest backups and trial restores.
         backup: BackupRecord,
     }
@@ -210,6 +213,7 @@ impl Guest {
             replicas: Replicas::NONE,
             keeping: Keeping::NONE,
             vacated: BoardSet(0),
+            created_on: BoardSet(0),
             backup: BackupRecord::NONE,
         }
     }

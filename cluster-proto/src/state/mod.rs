@@ -15,6 +15,7 @@ mod apply_operation;
 mod backends;
 mod backups;
 mod balancing;
+mod blank_volumes;
 mod boards;
 mod checks;
 pub mod class;

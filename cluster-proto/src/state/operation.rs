@@ -489,6 +489,24 @@ tagged! {
             /// The key's cluster tag.
             tag: u32,
         },
+        /// A board says that it has its copies of all of a guest's blank volumes.
+        77 => ConfirmCreated {
+            /// The guest.
+            guest: GuestId,
+            /// The revision that has these volumes.
+            expected: Revision,
+            /// The board.
+            board: BoardId,
+        },
+        /// Has the boards grow a guest's volume, now or as soon as they can.
+        78 => GrowVolume {
+            /// The guest.
+            guest: GuestId,
+            /// The volume.
+            volume: VolumeId,
+            /// Its size in MiB. A copy that is larger stays so.
+            mib: u32,
+        },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
         65 => Stop {
             /// The guest.

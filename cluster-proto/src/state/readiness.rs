@@ -134,7 +134,7 @@ pub fn keeps_volumes<const B: usize, const G: usize, const D: usize>(
 
 /// What keeps a guest from using its volumes on `board` for now, by the boards' `reports`.
 ///
-/// A guest with a known in-sync set waits for nothing here: that set decides, and a failover is not held up.
+/// A guest with a known in-sync set waits only for blank volumes: that set decides, and a failover is not held up.
 #[must_use]
 pub fn volume_wait<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -142,6 +142,10 @@ pub fn volume_wait<const B: usize, const G: usize, const D: usize>(
     board: BoardId,
     reports: &dyn Fn(BoardId) -> VolumeReport,
 ) -> Option<VolumeWait> {
+    let mut volumes = state.volumes_of(id);
+    if volumes.any(|it| state.boards_creating(it).has(board)) {
+        return Some(VolumeWait::Volume(board));
+    }
     let set = state.replicas(id);
     if set.is_some_and(|set| !set.in_sync.is_empty()) || !keeps_volumes(state, id, board) {
         return None;

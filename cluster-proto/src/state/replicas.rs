@@ -424,6 +424,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let replicas = self.replicas_mut(id)?;
         replicas.in_sync.clear();
         (replicas.first, replicas.forced) = (board, true);
+        self.end_blanks(id);
         self.record_operator_event(EventKind::Forced, Some(board), Some(id));
         Ok(id.0)
     }

@@ -59,7 +59,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// The guest in slot `id`, unless it is another one or has been changed since it had that revision.
-    fn guest_at(&self, id: GuestId, expected: Revision) -> Result<&Guest, Denied> {
+    pub(super) fn guest_at(&self, id: GuestId, expected: Revision) -> Result<&Guest, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         let is_unchanged = guest.revision == expected;
         is_unchanged.then_some(guest).ok_or(Denied::Changed)
@@ -90,7 +90,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         let boards = replicas.map_or(guest.replicas.boards, |it| it.boards);
         self.identify_volumes((Some(id), &guest.name), &mut next, boards);
-        let provided_on = change.provided_on.filter(|_| keeps_set);
+        let provided_on = match self.gains_only_blanks(id, &next) {
+            true => Some(self.board_set()),
+            false => change.provided_on,
+        };
+        let provided_on = provided_on.filter(|_| keeps_set);
         // A change that takes effect at once needs no slot of its own, so it is possible in a full cluster.
         let is_at_once = self.may_promote(id, provided_on);
         let present = is_at_once.then(|| self.definition(id));
@@ -112,6 +116,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.note_new_volumes(&next);
         self.record_operator_event(EventKind::Revised, None, Some(id));
         self.update(id, Guest::advance_revision);
+        self.update(id, |guest| guest.created_on = BoardSet(0));
         if is_at_once {
             self.promote(id, &next, pending);
         } else {
@@ -121,6 +126,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.tidy_detached();
         }
         Ok(id.0)
+    }
+
+    /// True if `next` adds replicated volumes to a guest, and every board can create all of them.
+    fn gains_only_blanks(&self, id: GuestId, next: &Definition) -> bool {
+        let mut gained = self.gained_by(id, next).peekable();
+        gained.peek().is_some() && gained.all(|it| it.is_blank)
     }
 
     /// Drops a guest's pending change, if it has one.
@@ -164,25 +175,36 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Takes `board` off that record, because its disk lacks one of the volumes.
     pub(super) fn record_missing(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
-        let pending = self.guest_mut(id).and_then(|it| it.pending.as_mut());
-        let boards = pending.and_then(|it| it.provided_on.as_mut());
+        self.board(board).ok_or(Denied::Unknown)?;
+        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
+        let boards = guest
+            .pending
+            .as_mut()
+            .and_then(|it| it.provided_on.as_mut());
         boards.ok_or(Denied::Unknown)?.set(board, false);
+        guest.created_on.set(board, false);
         Ok(id.0)
     }
 
     /// The boards that have the replicated volumes which a guest's pending change adds, if that is recorded.
     #[must_use]
     pub fn provided_on(&self, id: GuestId) -> Option<BoardSet> {
-        self.guest(id)?.pending?.provided_on
+        self.pending_change(id)?.provided_on
     }
 
     /// The replicated volumes that a guest's pending change adds.
     pub fn gained_volumes(&self, id: GuestId) -> impl Iterator<Item = &Volume> {
-        let pending = self
-            .pending(id)
-            .into_iter()
-            .flat_map(Definition::replicated);
-        pending.filter(move |new| self.replicated(id).all(|it| it.id != new.id))
+        let pending = self.pending(id).into_iter();
+        pending.flat_map(move |it| self.gained_by(id, it))
+    }
+
+    fn gained_by<'a>(
+        &'a self,
+        id: GuestId,
+        next: &'a Definition,
+    ) -> impl Iterator<Item = &'a Volume> {
+        let volumes = next.replicated();
+        volumes.filter(move |new| self.replicated(id).all(|it| it.id != new.id))
     }
 
     /// False while a guest has an owner, or if no board with its data has its new volumes. It then starts with its
@@ -195,8 +217,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Gives guests that have ended their pending definitions. This runs after each log entry.
     pub(super) fn promote_pending_changes(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
-            if let Some(pending) = self.guest(id).and_then(|it| it.pending)
+            if let Some(pending) = self.pending_change(id)
                 && self.may_promote(id, pending.provided_on)
+                && !self.awaits_blank_volume(id)
             {
                 self.promote_stored(id, pending);
             }

@@ -101,8 +101,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Gives the volumes of a definition for a guest their IDs. A name stands for the volume that has it on the same
-    /// boards, first among the guest's own, and otherwise for a new one. `replica_boards` are those of the replicated
-    /// volumes.
+    /// boards, first among the guest's own, and otherwise for a new one. A blank volume is never a kept one.
+    /// `replica_boards` are those of the replicated volumes.
     pub(super) fn identify_volumes(
         &self,
         (guest, name): (Option<GuestId>, &str),
@@ -120,10 +120,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             };
             let own = guest.into_iter().flat_map(|it| self.definitions_of(it));
             let mut own = own.flat_map(Definition::stored);
-            volume.id = own
+            let known = own
                 .find(|it| it.name == volume.name && !(self.boards_of(it) & boards).is_empty())
-                .map(|it| it.id)
-                .or_else(|| self.volume_on(&volume.name, boards))
+                .or_else(|| self.attached_on(&volume.name, boards));
+            if let Some(known) = known {
+                volume.id = known.id;
+                (volume.size_mib, volume.is_blank) = (known.size_mib, known.is_blank);
+                continue;
+            }
+            let kept = self.volume_on(&volume.name, boards);
+            volume.id = kept
+                .filter(|_| !volume.is_blank)
                 .unwrap_or_else(|| self.new_volume_id(name, &volume.name));
         }
     }

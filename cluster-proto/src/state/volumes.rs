@@ -12,7 +12,7 @@ use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, Serial};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
 /// The largest volume, in MiB: that of the largest [`DiskSize`](crate::manifest::DiskSize).
-const VOLUME_MIB_MAX: u32 = 1 << 21;
+pub(super) const VOLUME_MIB_MAX: u32 = 1 << 21;
 /// The bits of the first byte of encoded [`VolumeOptions`].
 const THIN: u8 = 1 << 0;
 const SINGLE_COPY_CHOSEN: u8 = 1 << 1;
@@ -42,8 +42,11 @@ record! {
         kind: VolumeKind,
         /// Where a local one lies, and a replicated one before its guest has ever run.
         board: BoardId,
-        /// An ephemeral one's size in MiB.
+        /// An ephemeral one's size in MiB. Boards grow any other that is smaller.
         size_mib: u32,
+        /// True while it holds only zeros or its template, so that boards create its copies. In a draft, that asks for
+        /// a new volume.
+        is_blank: bool,
         /// What an ephemeral one starts from; zeros for none.
         image: Digest,
         /// Whether the guest can only read it.
@@ -70,6 +73,7 @@ impl Volume {
             kind,
             board,
             size_mib: 0,
+            is_blank: false,
             image: NO_IMAGE,
             read_only: false,
             overlay_mib: None,
@@ -87,13 +91,17 @@ impl Volume {
     #[must_use]
     pub fn is_same_disk(&self, other: &Self) -> bool {
         (&self.name, self.kind, self.board) == (&other.name, other.kind, other.board)
-            && (self.size_mib, &self.image) == (other.size_mib, &other.image)
+            && (self.is_stored() || self.size_mib == other.size_mib)
+            && self.image == other.image
             && (self.read_only, self.overlay_mib) == (other.read_only, other.overlay_mib)
             && self.serial == other.serial
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        self.size_mib <= VOLUME_MIB_MAX && self.options.is_valid()
+        let has_origin = self.size_mib != 0 || self.options.template.is_some();
+        self.size_mib <= VOLUME_MIB_MAX
+            && self.options.is_valid()
+            && (!self.is_blank || self.is_stored() && has_origin)
     }
 }
 

@@ -30,7 +30,7 @@ pub mod volumes {
         no_disk, no_volume,
     };
     pub use crate::operations::volumes::identity::{NewCopies, adopt, adopt_as_new};
-    pub use crate::operations::volumes::provision::ChosenBoards;
+    pub use crate::operations::volumes::provision::{ChosenBoards, VolumeChoices};
     pub use crate::operations::volumes::source::users;
     pub use crate::operations::volumes::task::{exchange, run_when_released, wire_name};
     pub use crate::operations::volumes::template_copy::find as find_template;

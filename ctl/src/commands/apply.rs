@@ -49,8 +49,7 @@ pub struct Arguments {
     /// Do not ask. The plan is printed all the same.
     #[arg(long, short)]
     yes: bool,
-    /// Restart the guests that need it, one after another, also to grow their volumes. Replace groups' outdated
-    /// members.
+    /// Restart the guests that need it, one after another. Replace groups' outdated members.
     #[arg(long)]
     restart: bool,
     /// Give up when a step makes no progress for this long, such as a new member that does not get healthy.

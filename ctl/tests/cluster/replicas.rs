@@ -135,6 +135,7 @@ fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
     for board in ["beta", "gamma"] {
         boards.says(0, &["volume", "remove", "data", "--board", board, "--yes"]);
     }
+    boards.says(0, &["volume", "adopt", "data"]);
     boards.says(0, &["apply", "--yes", "--restart"]);
     boards.equip(&["data", "late"]);
     fs::write(

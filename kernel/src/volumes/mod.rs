@@ -254,9 +254,12 @@ impl<D: DiskDriver> Volumes<D> {
                 &is_open,
             ))
         });
-        let Differences { tasks, outcome } = found.flatten().unwrap_or_default();
-        tasks.into_iter().for_each(|it| self.start_own_job(it));
-        outcome
+        let found = found.flatten().unwrap_or_default();
+        if found.tasks.is_empty() {
+            return found.outcome;
+        }
+        self.with_jobs(|jobs, _| found.start(jobs))
+            .unwrap_or_default()
     }
 
     /// A volume of a guest under whose name this board's pool has another one.

@@ -20,7 +20,7 @@ use crate::limits::BoardClusterState;
 use crate::pool::has_kept_snapshots;
 
 /// A pool with less free space takes no replica that needs space to be written to.
-const MIN_FREE_BYTES: u64 = 4 << 20;
+pub(super) const MIN_FREE_BYTES: u64 = 4 << 20;
 /// A reservation includes a byte of tree nodes for this many bytes of data.
 const BYTES_PER_NODE_BYTE: u64 = 256;
 

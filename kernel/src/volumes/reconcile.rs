@@ -3,27 +3,30 @@
 
 use alloc::vec::Vec;
 
-use cluster_proto::agent::Reconciled;
-use cluster_proto::ids::{BoardId, VolumeId};
-use cluster_proto::service::jobs::{JobTask, Origin};
-use cluster_proto::state::types::{CopyRole, DetachedVolume, VARIABLES_MIB, Volume};
-use storage::Pool;
+use cluster_proto::agent::{Reconciled, VolumeJobs};
+use cluster_proto::ids::{BoardId, Span, VolumeId};
+use cluster_proto::service::jobs::{JobRequest, JobStatus, JobTask, Origin};
+use cluster_proto::state::types::{CopyRole, DetachedVolume, Volume};
 use storage::dataset_info::{Role, find, snapshots};
+use storage::{DatasetInfo, Kind, Pool};
 
-use super::PoolJobs;
-use crate::limits::BoardClusterState;
+use super::pool::{PoolJobs, PoolRunner, free_bytes, size};
+use super::provision::MIN_FREE_BYTES;
+use crate::limits::{BoardClusterState, BoardVolumeJobs};
 use crate::random;
 
 /// How many of these jobs are started at once, which leaves room for those of tools.
 const MAX_TASKS: usize = 4;
+/// A board looks again as soon as a creation has ended. After a failure it starts no other for this long.
+const CREATION_BACKOFF: Span = Span::millis(1_000);
 
 /// What a board has to do for its pool to match the cluster state.
 #[derive(Default)]
 pub struct Differences {
     /// The jobs to start next.
-    pub tasks: Vec<JobTask>,
+    pub(super) tasks: Vec<JobTask>,
     /// What to tell the cluster.
-    pub outcome: Reconciled,
+    pub(super) outcome: Reconciled,
 }
 
 impl Differences {
@@ -38,16 +41,53 @@ impl Differences {
         for volume in state.detached.iter().filter(|it| it.boards.has(board)) {
             found.check_detached((pool, jobs), (state, board), volume, is_open);
         }
-        let members = state.groups().flat_map(|it| it.1.members.iter());
-        let new = members.filter(|it| state.is_new_member(*it));
-        let creations = new
-            .flat_map(|it| state.volumes_of(it))
-            .filter_map(|it| member_creation(pool, state, board, it));
+        let due = VolumeJobs { state, board };
+        for volume in due.volumes() {
+            found.check_attached((pool, jobs), &due, volume);
+        }
+        found.outcome.created =
+            due.unconfirmed(&|it| !jobs.is_creating(&it.name) && own_dataset(pool, it).is_some());
         let room = MAX_TASKS - found.tasks.len();
+        found.tasks.extend(markings(pool, state, board).take(room));
         found
-            .tasks
-            .extend(creations.chain(markings(pool, state, board)).take(room));
-        found
+    }
+
+    /// Starts the jobs, and returns what to tell the cluster. Nobody hears of a refusal, and the next look tries again.
+    pub fn start(mut self, jobs: &mut PoolRunner<'_>) -> Reconciled {
+        let (now, failed_at) = (jobs.host.now(), jobs.jobs.creation_failed_at);
+        let may_create = failed_at.is_none_or(|at| now.since(at) >= CREATION_BACKOFF);
+        for task in self.tasks {
+            let is_creation = matches!(task, JobTask::Create { .. });
+            if may_create || !is_creation {
+                let id = u64::from_le_bytes(random::draw());
+                jobs.run(&JobRequest { id, task });
+                let has_failed = matches!(jobs.status(id), Some(JobStatus::Failed { .. }));
+                self.outcome.is_busy |= is_creation && !has_failed;
+            }
+        }
+        self.outcome
+    }
+
+    /// Adds the job that creates or grows a guest's volume, if the pool has the space and the template for it.
+    fn check_attached(
+        &mut self,
+        (pool, jobs): (&Pool, &PoolJobs),
+        due: &BoardVolumeJobs<'_>,
+        volume: &Volume,
+    ) {
+        let name = &volume.name;
+        self.outcome.is_busy |= volume.is_blank && jobs.is_creating(name);
+        if self.tasks.len() == MAX_TASKS || jobs.is_changing(name) {
+            return;
+        }
+        let task = match own_dataset(pool, volume) {
+            Some(dataset) => due.growth(volume, size(dataset)),
+            None if pool.find(name).is_some() => None,
+            None => due.creation(volume),
+        };
+        // A volume that a pending change keeps comes twice.
+        let task = task.filter(|it| is_possible(pool, it) && !self.tasks.contains(it));
+        self.tasks.extend(task);
     }
 
     fn check_detached(
@@ -59,7 +99,7 @@ impl Differences {
     ) {
         let name = &volume.name;
         if jobs.is_removing(name) {
-            self.outcome.is_deleting = true;
+            self.outcome.is_busy = true;
             return;
         }
         if jobs.is_creating(name) {
@@ -76,7 +116,7 @@ impl Differences {
             Some(CopyRole::Deleted { unless_snapshot })
                 if !unless_snapshot || snapshots(pool, name).next().is_none() =>
             {
-                self.outcome.is_deleting = true;
+                self.outcome.is_busy = true;
                 // Refused jobs would push the results of tools' jobs out.
                 if self.tasks.len() < MAX_TASKS && !is_open(name) {
                     self.tasks.push(JobTask::Remove {
@@ -115,33 +155,26 @@ fn markings<'a>(
     })
 }
 
-/// The task that creates a new member's volume, if `board` is to have it, lacks it, and has any template that it needs.
-fn member_creation(
-    pool: &Pool,
-    state: &BoardClusterState,
-    board: BoardId,
-    volume: &Volume,
-) -> Option<JobTask> {
-    if !state.boards_of(volume).has(board) || pool.find(&volume.name).is_some() {
-        return None;
+/// The pool's copy of a guest's volume.
+fn own_dataset<'a>(pool: &'a Pool, volume: &Volume) -> Option<DatasetInfo<'a>> {
+    let dataset = pool.find(&volume.name);
+    dataset.filter(|it| volume.owns_dataset(VolumeId(it.volume_id())))
+}
+
+/// False for a job that would be refused, and so keep others from their turn and push the results of tools' jobs out.
+fn is_possible(pool: &Pool, task: &JobTask) -> bool {
+    let fits = |bytes| bytes <= free_bytes(pool);
+    match task {
+        JobTask::Create {
+            origin: Some(Origin::Template { name }),
+            ..
+        } if find(pool, Role::Template(name)).is_none() => false,
+        JobTask::Create { mib, is_thin, .. } => *is_thin || fits(u64::from(*mib) << 20),
+        JobTask::Grow { name, mib } => pool.find(name).is_some_and(|it| match it.properties.kind {
+            // It would wait behind the write of a guest that a full pool has paused, and hold up deletions.
+            Kind::Thin => fits(MIN_FREE_BYTES),
+            _ => fits((u64::from(*mib) << 20) - size(it)),
+        }),
+        _ => true,
     }
-    if state.definition(volume.guest).is_variables_volume(volume) {
-        return Some(JobTask::Create {
-            name: volume.name.clone(),
-            volume_id: volume.id,
-            mib: VARIABLES_MIB,
-            is_thin: volume.options.is_thin,
-            origin: None,
-        });
-    }
-    let options = &volume.options;
-    let name = options.template.clone()?;
-    find(pool, Role::Template(&name))?;
-    Some(JobTask::Create {
-        name: volume.name.clone(),
-        volume_id: volume.id,
-        mib: options.size_mib,
-        is_thin: options.is_thin,
-        origin: Some(Origin::Template { name }),
-    })
 }

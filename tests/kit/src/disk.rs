@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_proto::agent::Reconciled;
+use cluster_proto::agent::{Reconciled, VolumeJobs};
 use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use cluster_proto::service::datasets::{DiskFormat, DiskReport};
 use cluster_proto::service::jobs::JobTask;
@@ -137,7 +137,7 @@ impl Disk {
         self.open.values().flatten().any(|it| it == name)
     }
 
-    /// Marks, deletes and reports volumes as a board does.
+    /// Marks, deletes, creates, grows and reports volumes as a board does.
     pub(crate) fn reconcile(&mut self, state: &FullState, here: BoardId) -> Reconciled {
         for (name, volume) in &mut self.volumes {
             volume.id = state.dataset_id(here, name, volume.id);
@@ -158,6 +158,21 @@ impl Disk {
             }
             _ = outcome.absent.push(volume.id);
         }
+        let due = VolumeJobs { state, board: here };
+        for volume in due.volumes() {
+            let task = match self.volumes.get(volume.name.as_str()) {
+                _ if self.pool.hangs => None,
+                Some(it) if it.id == volume.id => due.growth(volume, it.bytes.len() as u64),
+                Some(_) => None,
+                None => due.creation(volume).filter(|_| volume.is_blank),
+            };
+            // As on a board, the next look tries again.
+            _ = task.map(|it| self.carry_out(&it));
+        }
+        outcome.created = due.unconfirmed(&|volume| {
+            let found = self.volumes.get(volume.name.as_str());
+            found.is_some_and(|it| it.id == volume.id)
+        });
         outcome
     }
 

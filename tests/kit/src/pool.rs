@@ -139,22 +139,25 @@ impl Disk {
         if self.pool.hangs {
             return JobStatus::Running {};
         }
-        if let Err(error) = self.apply(&request.task) {
+        if let Err(error) = self.carry_out(&request.task) {
             return error.into();
         }
         self.finished.insert(request.id);
-        if let Some(guest) = self.writer(&request.task) {
-            self.pool
-                .unreplicated
-                .entry(guest)
-                .or_default()
-                .push(request.task.clone());
-        }
         match request.task {
             // A real board has to flush first, so the tool can be interrupted between two exchanges.
             JobTask::Exchange { .. } => JobStatus::Running {},
             _ => JobStatus::Done {},
         }
+    }
+
+    /// Applies a task, and notes it for the other copies if its guest runs here.
+    pub(crate) fn carry_out(&mut self, task: &JobTask) -> Result<(), JobError> {
+        self.apply(task)?;
+        if let Some(guest) = self.writer(task) {
+            let unreplicated = self.pool.unreplicated.entry(guest).or_default();
+            unreplicated.push(task.clone());
+        }
+        Ok(())
     }
 
     /// The running guest whose volumes a task changes.

@@ -29,6 +29,7 @@ pub type Contents = BTreeMap<String, BTreeSet<Stamp>>;
 pub enum Rule {
     FlushedWritesAreKept,
     KeptVolumesStay,
+    ForeignVolumesAreLeftAlone,
     WellMeansAllCopies,
     WellMeansProgress,
     LostCopiesAreRebuilt,

@@ -95,8 +95,6 @@ pub struct Owner {
     pub faults: Vec<Fault>,
     /// Nothing has happened since the cluster was last found well, or had reacted to its `faults`.
     pub is_settled: bool,
-    /// An `apply` has left volumes for a later one to create.
-    must_apply_again: bool,
     /// The file has an edit whose `apply` was disturbed and has failed. It may be impossible until the fault ends.
     has_unapplied_edit: bool,
     /// The last `apply` was disturbed, so the cluster may keep an earlier version of the file.
@@ -154,7 +152,6 @@ impl Owner {
             step: Step::default(),
             faults: Vec::new(),
             is_settled: false,
-            must_apply_again: false,
             has_unapplied_edit: false,
             may_pull_old_file: false,
             has_backups,
@@ -320,18 +317,6 @@ impl Owner {
         let option = if restart { " --restart" } else { "" };
         let is_possible = is_possible && !(self.has_unapplied_edit && !self.faults.is_empty());
         let line = format!("apply {START_TIMEOUT}{option}");
-        let is_waiting = |it: &Guest| it.is_wanted && it.owner.is_none();
-        let waiting = Facts::read().guests.into_iter().filter(is_waiting);
-        let waiting = Vec::from_iter(waiting.map(|it| it.name));
-        let boards_of_guests = || {
-            Vec::from_iter(
-                Facts::read()
-                    .guests
-                    .into_iter()
-                    .map(|it| (it.mac, it.boards)),
-            )
-        };
-        let before = BTreeMap::from_iter(boards_of_guests());
         if !self.request(&line, is_possible)? {
             self.has_unapplied_edit |= self.step.is_disturbed;
             self.may_pull_old_file |= self.step.is_disturbed;
@@ -339,25 +324,9 @@ impl Owner {
         }
         self.has_unapplied_edit = false;
         self.may_pull_old_file = self.step.is_disturbed;
-        // `apply` says that it leaves the growth of a guest that is about to start to a later run.
-        let facts = Facts::read();
-        let has_started = |name: &String| facts.guest(name).is_some_and(|it| it.owner.is_some());
-        if !restart && waiting.iter().any(has_started) && !self.request(&line, is_possible)? {
-            return Ok(false);
-        }
         if let Ok(again) = self.terminal.ask("apply --dry-run") {
-            let mut notes = list(&again["next"]).filter_map(|it| it.as_str());
-            self.must_apply_again = notes.any(|it| it.contains("`hearth apply` looks again"));
             let changes =
                 list(&again["changes"]).filter(|it| restart || it["at_next_start"] != true);
-            // `apply` warns if a mishap keeps it from waiting until its uploads are in a pool.
-            let changes = changes.filter(|it| !self.step.is_disturbed || it["kind"] != "image");
-            // The boards may have replaced the copy of one that is off meanwhile, without the pending volumes.
-            let has_moved =
-                |(mac, boards): &(Mac, Vec<usize>)| before.get(mac).is_some_and(|it| it != boards);
-            let is_copy_replaced =
-                !self.boards_off().is_empty() && boards_of_guests().iter().any(has_moved);
-            let changes = changes.filter(|it| !is_copy_replaced || it["kind"] != "volume");
             let changes = Vec::from_iter(changes.map(|it| it["change"].to_string()));
             Rule::RequestsKeepTheirWord.ensure(changes.is_empty(), || {
                 format!("a second `hearth apply` would do this: {changes:?}")
@@ -394,12 +363,6 @@ impl Owner {
     pub fn settle(&mut self) -> Result<(), Violation> {
         if self.faults.is_empty() {
             self.wait_until_well()?;
-            if std::mem::take(&mut self.must_apply_again) {
-                self.add_missing_templates();
-                if self.terminal.run(&format!("apply {START_TIMEOUT}")).is_ok() {
-                    self.wait_until_well()?;
-                }
-            }
             self.oracle.check_copies(&Facts::read())?;
         } else {
             rack::sleep(REACTION);
@@ -425,17 +388,6 @@ impl Owner {
         self.check_boots()?;
         self.is_settled = true;
         Ok(())
-    }
-
-    /// Follows the notes of `apply` about volumes whose template no board has, perhaps since a card was replaced.
-    fn add_missing_templates(&mut self) {
-        let Ok(plan) = self.terminal.ask("apply --dry-run") else {
-            return;
-        };
-        let notes = list(&plan["next"]).filter_map(|it| it.as_str());
-        for note in notes.filter(|it| it.ends_with("then creates the volume")) {
-            self.follow(note, "apply");
-        }
     }
 
     fn wait_until_well(&mut self) -> Result<(), Violation> {

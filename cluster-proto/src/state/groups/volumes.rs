@@ -105,6 +105,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             (volume.kind, volume.board, volume.image) =
                 (VolumeKind::Ephemeral, BoardId(0), NO_IMAGE);
             volume.id = VolumeId::NONE;
+            (volume.size_mib, volume.is_blank) = (0, false);
         }
     }
 

@@ -10,7 +10,7 @@ use cluster_proto::state::types::{
 use hearth_client::toolkit::creation::{
     GuestEntry, assume_image, detach, new_identity, random_mac, rehearse_guest, replace_addresses,
 };
-use hearth_client::toolkit::volumes::{ChosenBoards, hosts};
+use hearth_client::toolkit::volumes::{ChosenBoards, VolumeChoices, hosts};
 use hearth_client::volumes::volume_name;
 use hearth_client::{Client, ClusterView, Code, Result, WithCode as _};
 use hearth_pack::FullClusterState;
@@ -254,11 +254,10 @@ impl Blueprint {
         GuestEntry {
             guest: &self.guest,
             images: self.images.iter().map(|it| it.digest.0).collect(),
-            first_copy: None,
-            boards: self.replica_boards.map(|all| ChosenBoards {
+            volumes: VolumeChoices::on(self.replica_boards.map(|all| ChosenBoards {
                 home: BoardId(self.guest.first_board().0),
                 all,
-            }),
+            })),
             manager: self.manager,
             volume_options,
             policy: self.policy.clone(),

@@ -96,12 +96,12 @@ fn create_initial(client: &mut Client) -> Result<bool> {
     let mut volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
     let (path, containers) = (client.config().path.clone(), plan.containers());
     if !containers.is_empty() {
-        volumes.templates = templates::lacking_for_groups(client, &view.state)?;
+        volumes.add_templates(templates::lacking_for_groups(client, &view.state)?);
         containers::templates::provide(client, &path, &containers, &volumes)?;
     }
     client.notes(&volumes.notes);
     client.notes(volumes.effects.iter().map(|it| &it.text));
-    client.notes(volumes.small.iter().map(Growth::advice));
+    client.notes(volumes.small.iter().filter_map(Growth::advice));
     client.notes(volumes.founding.iter().map(|it| it.describe(&view)));
     volumes.use_existing(client)?;
     create_missing(client, volumes.new).map(|()| volumes.awaits_template)

@@ -36,6 +36,12 @@ impl PoolJobs {
             .any(|it| matches!(it.effect, Some(Effect::Removed)) && it.volumes[0] == volume)
     }
 
+    /// True while a job creates, grows, replaces or removes this volume.
+    pub fn is_changing(&self, volume: &str) -> bool {
+        let mut changes = self.running.iter().filter(|it| it.effect.is_some());
+        changes.any(|job| job.volumes.iter().any(|it| it == volume))
+    }
+
     /// True while a tool is importing this incomplete dataset.
     fn is_filling(&self, role: Role<'_>, now: Micros) -> bool {
         self.running

@@ -30,7 +30,7 @@ use storage::dataset_info::{ImportProgress, Role, find};
 use storage::requests::OnFailure;
 use storage::{DatasetId, Error};
 
-use super::jobs::Results;
+use super::jobs::{Effect, Results};
 use commit::Commit;
 pub use edits::{RollbackTarget, delete as delete_dataset, take_snapshot};
 pub use host::{JobHost, VolumeUser};
@@ -58,6 +58,8 @@ pub struct PoolJobs {
     pub(super) figures: Figures,
     /// When interrupted imports are deleted; `None` until the clean-up after the boot.
     expires_at: Option<Micros>,
+    /// When a job has last failed to create a volume.
+    pub(super) creation_failed_at: Option<Micros>,
 }
 
 impl PoolJobs {
@@ -159,6 +161,9 @@ impl PoolRunner<'_> {
             job.volumes
                 .iter()
                 .for_each(|it| self.host.report(it, effect));
+        }
+        if let (Some(Effect::Created), Err(_)) = (&job.effect, result) {
+            self.jobs.creation_failed_at = Some(self.host.now());
         }
         match (job.work, result) {
             (Work::Measure(measure), Ok(())) => {

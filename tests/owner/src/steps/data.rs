@@ -138,10 +138,7 @@ pub fn grow(owner: &mut Owner) -> Outcome {
 pub fn grow_by_file(owner: &mut Owner) -> Outcome {
     let (guest, mib) = pick_growth(owner, |it| folder::has("guest", &it.name))?;
     let edit = |table: &mut Table| folder::volume_tables(table)[0]["size"] = value(mib as i64);
-    // `apply` says that it leaves the growth of a guest that is about to start to a later run.
-    let is_waiting = |it: &Guest| it.is_wanted && it.owner.is_none();
     match change_by_file(owner, &guest, &format!("size = {mib}"), edit, true)? {
-        true if Facts::read().guest(&guest.name).is_some_and(is_waiting) => Ok(()),
         true if owner.can_carry(&guest) => expect_size(owner, &guest, mib),
         _ => Ok(()),
     }
@@ -189,9 +186,10 @@ pub fn use_spare_volume(owner: &mut Owner) -> Outcome {
     Ok(())
 }
 
-/// Adopts a volume that has come from elsewhere, and removes it.
+/// Names a volume that has come from elsewhere, which no guest may get unasked. Then adopts and removes it.
 pub fn adopt_foreign_volume(owner: &mut Owner) -> Outcome {
-    let name = owner.new_name("stray");
+    let guest = owner.new_name("stray");
+    let name = format!("{guest}-data");
     let board = owner.usable_boards();
     let board = owner.pick(board)?;
     let holder = BOARD_NAMES[board];
@@ -199,8 +197,12 @@ pub fn adopt_foreign_volume(owner: &mut Owner) -> Outcome {
         .terminal
         .record(format!("{holder} gets {name} from elsewhere"));
     rack::with(|it| it.boards.put(board, &name, &sector_with(IMAGE_STAMP), 1));
+    let table = folder::guest_table(&guest, folder::Source::Empty, 1, false);
+    folder::write("guest.toml", &table);
+    let is_refused = owner.terminal.run("guest create guest.toml").is_err();
+    Rule::ForeignVolumesAreLeftAlone.ensure(is_refused, || format!("{guest} has got {name}"))?;
     owner.request(&format!("volume adopt {name}"), true)?;
-    Rule::FlushedWritesAreKept.ensure(stamp_on(board, &name) == Some(IMAGE_STAMP), || {
+    Rule::ForeignVolumesAreLeftAlone.ensure(stamp_on(board, &name) == Some(IMAGE_STAMP), || {
         format!("{name} has changed on {holder}")
     })?;
     owner

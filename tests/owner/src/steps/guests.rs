@@ -42,7 +42,8 @@ impl NewGuest {
             Source::Image | Source::Template => IMAGE_STAMP,
             _ => NO_STAMP,
         };
-        // The table names a kept volume, so the guest gets that. So it does one that an old card has brought back.
+        // The table names a kept volume, so the guest gets that. It may also get one that an old card has brought back,
+        // once the advice to adopt that is followed.
         let volume = format!("{name}-data");
         let old_cards = owner.restored_cards.iter();
         let revived = Vec::from_iter(old_cards.filter_map(|it| stamp_on(*it, &volume)));

@@ -103,6 +103,7 @@ impl Policy<'_> {
             | ReplicateStopped { guest, .. }
             | LocalizeStopped { guest, .. }
             | ProvideVolumes { guest, .. }
+            | GrowVolume { guest, .. }
             | Revise { guest, .. }
             | SetManager { guest, .. }
             | SetVolumeOptions { guest, .. }

@@ -366,7 +366,7 @@ fn are_alike(view: &ClusterView, one: GuestId, other: GuestId) -> bool {
         let nics = Vec::from_iter(it.nics.iter().map(|nic| &nic.rules));
         let disks = Vec::from_iter(it.volumes.iter().map(|it| {
             (
-                it.size_mib,
+                if it.is_stored() { 0 } else { it.size_mib },
                 it.image,
                 it.read_only,
                 it.overlay_mib,

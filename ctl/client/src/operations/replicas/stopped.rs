@@ -67,6 +67,9 @@ pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option
     }
     let name = view.guest_name(id);
     let remedy = match state.manager(id) {
+        _ if state.gained_volumes(id).all(|it| it.is_blank) => {
+            "It is created as soon as that pool has the space and any template (`hearth volume list`)".into()
+        }
         Manager::File => "`hearth apply` creates it".into(),
         _ => format!("Drop the changes with `hearth guest revert {name}`, and make them again"),
     };

@@ -76,6 +76,19 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     if view.state.manager(id) == Manager::Trial {
         return "it is a trial restore whose volumes a full pool has deleted: `hearth backup run` removes it".into();
     }
+    let mut blank = view.state.volumes_of(id).filter(|it| it.is_blank);
+    if let Some(volume) = blank.find(|it| !view.state.boards_creating(it).is_empty()) {
+        let template = volume.options.template.as_ref();
+        let template = template
+            .map(|it| format!(", and the template {it} (`hearth image list`, `hearth image add`)"));
+        return format!(
+            "it waits for {} to create its volume {}. That needs a pool with free space and no other volume of that \
+             name (`hearth volume list`){}",
+            names(view, lacking),
+            volume.name,
+            template.unwrap_or_default()
+        );
+    }
     if view.state.is_container(id) && super::restore_advice(view, id).is_none() {
         return format!(
             "it waits for its volumes on {}. That needs a pool with free space, and its image, which \

@@ -1,8 +1,10 @@
 //! Makes a volume larger, and keeps its contents.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, VolumeId};
 use cluster_proto::service::jobs::JobTask;
-use cluster_proto::state::types::Phase;
+use cluster_proto::state::types::Operation;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,12 +12,14 @@ use storage::VolumeName;
 
 use super::catalog::check_not_paused;
 use super::disks::{
-    attachments, board_ids, disk_of, disks, expected_boards, is_to_run, mib, name_list, no_volume,
+    Disk, VolumeInfo, board_ids, disks, expected_boards, is_to_run, mib, name_list, no_volume,
     volume_name,
 };
-use super::task::{run_task, start_task, wire_name};
+use super::provision::volume_of;
+use super::task::{start_task, wire_name};
+use crate::cluster::submit::submit;
+use crate::cluster::wait::{DISK_WAIT, Waited, wait_asking};
 use crate::cluster::words::listed;
-use crate::operations::guests::stopping::stop_command;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result, Wait};
@@ -55,7 +59,7 @@ pub struct Grown {
 /// Plans to grow a volume.
 ///
 /// # Errors
-/// Its guest is starting or stopping, it is already larger, or a board has no space.
+/// Its guest is paused, it is already larger, or a board has no space.
 pub fn plan_grow(client: &mut Client, request: &GrowRequest) -> Result<Planned<GrowRequest>> {
     executor::plan(client, request.clone())
 }
@@ -78,10 +82,10 @@ impl Request for GrowRequest {
     }
 
     fn run(&self, client: &mut Client, found: Self::Found, _: &Effects) -> Result<Grown> {
-        let (view, Targets { boards, running }) = found;
+        let (view, Targets { boards, order }) = found;
         let (name, mib) = (volume_name(&self.name)?, mib(self.bytes)?);
-        let is_finished = match running {
-            Some(guest) => grow_online(client, guest, &name, mib).map(|()| true)?,
+        let is_finished = match order {
+            Some(order) => order.run(client, self.wait)?,
             None => start_task(
                 client,
                 &view,
@@ -105,36 +109,65 @@ impl Request for GrowRequest {
     }
 }
 
-/// Has the board that runs `guest` grow a volume, and pass that on to the other copies.
-pub fn grow_online(client: &mut Client, guest: GuestId, name: &VolumeName, mib: u32) -> Result<()> {
-    let before = client.view()?;
-    check_not_paused(client, &before, guest)?;
-    if let Some(owner) = before.owner(guest) {
-        run_task(
-            client,
-            &before,
-            &[owner],
-            JobTask::Grow {
-                name: wire_name(name),
-                mib,
-            },
-        )?;
-        // A board that the guest had just left has grown only its own copy.
-        if client.view()?.owner(guest) == Some(owner) {
-            return Ok(());
-        }
+/// The size that a guest's volume is to have. The cluster state keeps it, so the boards finish without the tool.
+#[derive(Clone, Copy)]
+pub(crate) struct GrowthOrder {
+    pub guest: GuestId,
+    pub volume: VolumeId,
+    pub mib: u32,
+}
+
+impl GrowthOrder {
+    /// Submits it, and waits for the boards that can act now. Returns true if the guest has the new size.
+    pub fn run(self, client: &mut Client, wait: Wait) -> Result<bool> {
+        let Self { guest, volume, mib } = self;
+        let view = client.view()?;
+        check_not_paused(client, &view, guest)?;
+        submit(client, Operation::GrowVolume { guest, volume, mib })?;
+        let mut has_grown = false;
+        let timeout = match wait {
+            Wait::No => Duration::ZERO,
+            _ => wait.timeout().unwrap_or(DISK_WAIT),
+        };
+        let waited = wait_asking(client, Some(timeout), &mut |client, view| {
+            let copies = self.current_copies(client, view)?;
+            has_grown = !copies.is_empty();
+            let small = copies.iter().filter(|it| it.1.bytes < u64::from(mib) << 20);
+            let describe = |(board, copy): &(BoardId, VolumeInfo)| {
+                format!("volume {} grows on {}", copy.name, view.board_name(*board))
+            };
+            Ok(small.map(describe).collect())
+        })?;
+        Ok(has_grown && waited == Waited::Complete)
     }
-    Err(Code::StalePlan.error(format!(
-        "{} has stopped or moved while {name} was to grow: repeat the command",
-        before.guest_name(guest)
-    )))
+
+    /// The copies that grow without a resync; none while the guest's owner is away.
+    fn current_copies(
+        &self,
+        client: &mut Client,
+        view: &ClusterView,
+    ) -> Result<Vec<(BoardId, VolumeInfo)>> {
+        let state = &view.state;
+        let volume = state.all_volumes().find(|it| it.id == self.volume);
+        let boards = volume.map_or(BoardSet(0), |it| state.boards_of(it));
+        let boards = Vec::from_iter((boards - state.incomplete_copies(self.guest)).iter());
+        if boards.is_empty() || view.owner(self.guest).is_some_and(|it| !view.answers(it)) {
+            return Ok(Vec::new());
+        }
+        let copy = |(board, disk): (BoardId, Disk)| {
+            let mut volumes = disk.volumes.into_iter();
+            Some((board, volumes.find(|it| it.id == self.volume)?))
+        };
+        let disks = disks(client, view, &boards)?;
+        Ok(disks.into_iter().filter_map(copy).collect())
+    }
 }
 
 /// Where a volume grows.
 pub(crate) struct Targets {
     boards: Vec<BoardId>,
-    /// Its guest, if that keeps running meanwhile.
-    running: Option<GuestId>,
+    /// The order for all copies of a guest's volume. Without one, each board gets a job.
+    order: Option<GrowthOrder>,
 }
 
 /// Checks that the volume can grow to `mib` MiB, and returns the boards on which it will.
@@ -150,35 +183,32 @@ fn growable_on(
         _ => board_ids(client, named)?,
     };
     let mut disks = disks(client, view, &asked)?;
-    let mut running = None;
-    for volume in attachments(view, name).filter(|it| is_to_run(view, it.guest)) {
-        let all = view.state.boards_of(volume);
-        if !asked.iter().any(|it| all.has(*it)) {
+    let (mut order, asked) = (None, BoardSet::from_iter(asked));
+    for volume in view
+        .state
+        .all_volumes()
+        .filter(|it| it.name == name.as_str())
+    {
+        let (guest, all) = (volume.guest, view.state.boards_of(volume));
+        if (asked & all).is_empty() {
             continue;
         }
-        view.refuse_if_waiting(volume.guest)?;
-        let entry = view
-            .state
-            .guest(volume.guest)
-            .filter(|it| it.phase == Phase::Running);
-        running = entry
-            .is_some_and(|it| disk_of(&disks, it.owner).is_some())
-            .then_some(volume.guest);
-        let guest = view.guest_name(volume.guest);
-        if running.is_none() {
-            let stop = stop_command(&view.state, volume.guest);
-            return Err(Code::Conflict.error(format!(
-                "{guest} runs with it, or is about to, and its board cannot grow it now: \
-                 try again, or run `{stop}` first"
-            )));
+        if all == asked {
+            let volume = volume.id;
+            order = Some(GrowthOrder { guest, volume, mib });
         }
-        if all != asked.iter().copied().collect() {
+        if !is_to_run(view, guest) || volume_of(&view.state, guest, name) != Some(volume) {
+            continue;
+        }
+        view.refuse_if_waiting(guest)?;
+        if all != asked {
             return Err(Code::InvalidRequest.error(format!(
-                "{guest} runs, so its copies grow together: give `--board {}`",
+                "{} runs, so its copies grow together: give `--board {}`",
+                view.guest_name(guest),
                 name_list(view, &Vec::from_iter(all.iter())).join(",")
             )));
         }
-        disks.retain(|it| !view.state.lagging(volume.guest).has(it.0));
+        disks.retain(|it| !view.state.lagging(guest).has(it.0));
     }
     let (bytes, mut boards) = (u64::from(mib) << 20, Vec::new());
     for (board, disk) in disks {
@@ -206,5 +236,5 @@ fn growable_on(
     if boards.is_empty() {
         return Err(no_volume(name));
     }
-    Ok(Targets { boards, running })
+    Ok(Targets { boards, order })
 }

@@ -243,6 +243,8 @@ impl<'a> Machine<'a> {
                 it.image
             },
             // These change without a restart.
+            size_mib: if it.is_stored() { 0 } else { it.size_mib },
+            is_blank: false,
             options: VolumeOptions::default(),
             ..it.clone()
         };

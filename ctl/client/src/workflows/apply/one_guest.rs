@@ -21,6 +21,7 @@ use crate::cluster::submit::rehearse;
 use crate::operations::replicas::{board_names, names_in, names_of};
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{Provision, Scope, create_missing, survey};
+use crate::operations::volumes::template_copy;
 use crate::plan::executor::{refusal, refuse_if_cancelled};
 use crate::workflows::create::begun::BegunVolumes;
 use crate::workflows::create::entry::rehearse_guest;
@@ -183,6 +184,10 @@ impl GuestChanges {
         self.plan.keep_boot_images(&client.config().path)?;
         client.notes(self.volumes.effects.iter().map(|it| &it.text));
         client.notes(&self.volumes.notes);
+        if !self.volumes.templates.is_empty() {
+            let view = client.view()?;
+            template_copy::provide_all(client, &view, &self.volumes.templates)?;
+        }
         self.volumes.use_existing(client)?;
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let mut executor = Executor {

@@ -131,7 +131,7 @@ impl<'a> Prepared<'a> {
             }
             changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
             changes.splice(..0, images::lost(client, &view.state, &plan));
-            volumes.templates = templates::lacking_for_groups(client, &wanted)?;
+            volumes.add_templates(templates::lacking_for_groups(client, &wanted)?);
             for (_, group) in wanted.groups() {
                 let has_volumes = wanted.member_rules(group.template).is_some();
                 if let Some(loss) = scaling_loss(&view.state, &group.spec, has_volumes) {
@@ -222,7 +222,7 @@ impl<'a> Prepared<'a> {
     /// What running the changes destroys.
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = self.volumes.losses.clone();
-        let mut stopped = Vec::from_iter(self.volumes.small.iter().filter_map(|it| it.stops()));
+        let mut stopped = Vec::new();
         for Change {
             step, name, text, ..
         } in &self.changes
@@ -284,7 +284,7 @@ impl<'a> Prepared<'a> {
         containers::templates::provide(client, &path, &self.plan.containers(), &self.volumes)?;
         template_copy::provide_all(client, &self.view, &self.volumes.templates)?;
         self.volumes.use_existing(client)?;
-        // Volumes come first, because the steps start the guests that need them.
+        // Uploads come first, because the steps start the guests that need them.
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let (request, edition) = (self.request, self.report.edition);
         submit(client, Operation::Follow { edition })?;
@@ -380,10 +380,6 @@ impl<'a> Prepared<'a> {
 
 /// Turns the changes that would stop a guest into notes.
 fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut Vec<Change>) {
-    let growing = volumes.small.extract_if(.., |it| {
-        it.stops().is_some_and(|guest| is_to_run(view, guest))
-    });
-    volumes.notes.extend(growing.map(|it| it.advice()));
     for Change { name, .. } in changes.extract_if(.., |it| matches!(it.step, Step::Roll { .. })) {
         let group = groups::named(&view.state, &name);
         let rules = group.and_then(|it| view.state.member_rules(it.template));
@@ -426,10 +422,9 @@ fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>)
         _ => true,
     });
     let notes = unrelated.map(|it| format!("left to `hearth apply`: {}", it.text));
-    Provision {
-        notes: notes.collect(),
-        ..Provision::default()
-    }
+    let mut volumes = Provision::default();
+    volumes.notes.extend(notes);
+    volumes
 }
 
 /// Lists the differences between the cluster and `plan`, whose initial state is `wanted`.

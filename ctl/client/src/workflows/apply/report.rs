@@ -5,12 +5,11 @@ use std::path::Path;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Guest, Phase};
 use cluster_proto::wire::message::Status;
-use hearth_pack::{FullClusterState, Size};
+use hearth_pack::FullClusterState;
 
 use super::step::{Change, ObjectKind, Step};
 use super::types::PlannedChange;
 use crate::operations::replicas::board_names;
-use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::Provision;
 use crate::{Client, ClusterView};
 
@@ -41,12 +40,7 @@ pub fn lines(
         add(ObjectKind::Volume, it.name(), it.describe(view), false);
     }
     for it in &volumes.small {
-        let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
-        let mut text = format!("volume {name}: grows from {from} to {to}");
-        if let Some(guest) = it.stops().filter(|guest| is_to_run(view, *guest)) {
-            text += &format!("; guest {} is stopped meanwhile", view.guest_name(guest));
-        }
-        add(ObjectKind::Volume, name, text, false);
+        add(ObjectKind::Volume, it.name.as_str(), it.describe(), false);
     }
     for it in &volumes.effects {
         add(

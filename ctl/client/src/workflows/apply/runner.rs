@@ -22,7 +22,7 @@ use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
 use crate::operations::volumes::provision::{
-    ChosenBoards, Growth, Provision, grow_to_size, provided_boards, record_provided,
+    ChosenBoards, Provision, await_blanks, grow_to_size, provided_boards, record_provided,
     replace_overwritten,
 };
 use crate::operations::volumes::relocate::NewReplica;
@@ -53,16 +53,16 @@ impl Executor<'_> {
     /// Replaces the volumes that are in the way, grows those that are too small, and then makes all changes.
     pub fn run(&mut self) -> Result<()> {
         replace_overwritten(self.client, &self.volumes.overwritten)?;
-        self.volumes
-            .small
-            .iter()
-            .try_for_each(|growth| self.grow(growth))?;
+        for growth in &self.volumes.small {
+            self.check_cancelled()?;
+            grow_to_size(self.client, growth)?;
+        }
         for change in self.changes {
             self.check_cancelled()?;
             self.client.step(&change.text);
             self.run_step(change)?;
         }
-        Ok(())
+        self.volumes.await_blanks(self.client)
     }
 
     pub(super) fn submit(&mut self, operation: Operation) -> Result<()> {
@@ -174,9 +174,10 @@ impl Executor<'_> {
         let files = files
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
         let (view, name) = (self.client.view()?, files.guest.name.as_str());
+        let mut volumes = self.volumes.choices(name);
+        volumes.boards = volumes.boards.or(pending);
         let entry = GuestEntry {
-            boards: self.volumes.placements.get(name).copied().or(pending),
-            first_copy: self.volumes.first_copies.get(name).copied(),
+            volumes,
             manager: self.manager,
             policy: self.wanted.guest_policy(slot).clone(),
             ..GuestEntry::of(&files)
@@ -275,6 +276,9 @@ impl Executor<'_> {
         if !self.restart {
             return Ok(());
         }
+        // The guest would otherwise start again without its new volumes.
+        await_blanks(self.client, &[name])?;
+        self.check_cancelled()?;
         let view = self.client.view()?;
         if self.is_to_stop(&view.state, guest, self.configured_slot(name)?) {
             return Ok(());
@@ -322,23 +326,6 @@ impl Executor<'_> {
             provided_on: provided_boards(self.client, &view, (guest, &definition), created_on)?,
             definition,
         })
-    }
-
-    /// Grows a volume. A guest that is stopped for that is started again even if growing fails or is interrupted.
-    fn grow(&mut self, growth: &Growth) -> Result<()> {
-        self.check_cancelled()?;
-        let view = self.client.view()?;
-        let Some(guest) = growth.stops() else {
-            return grow_to_size(self.client, growth);
-        };
-        let name = view.guest_name(guest);
-        let wanted = view.state.guest(guest).map(|it| it.wanted);
-        let stopped = self.stop(guest, &name);
-        let grown = stopped.and_then(|()| grow_to_size(self.client, growth));
-        if let Some(wanted @ Wanted::Running) = wanted {
-            submit(self.client, Operation::Want { guest, wanted })?;
-        }
-        grown.and_then(|()| self.wait(starting::watch(guest, &name)))
     }
 
     fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {

@@ -12,7 +12,7 @@ use storage::VolumeName;
 
 use super::{CloneRequest, addresses};
 use crate::operations::snapshots::copies::GuestVolumes;
-use crate::operations::volumes::provision::ChosenBoards;
+use crate::operations::volumes::provision::{ChosenBoards, VolumeChoices};
 use crate::operations::volumes::volume_name;
 use crate::workflows::create::entry::{GuestEntry, check_new_name};
 use crate::{Client, Code, Result, WithCode as _};
@@ -97,10 +97,9 @@ impl CloneDefinition {
             ..VolumeOptions::default()
         };
         let entry = GuestEntry {
-            first_copy: None,
             guest: &self.guest,
             images: self.images.clone(),
-            boards: self.replica_boards,
+            volumes: VolumeChoices::on(self.replica_boards),
             manager: Manager::Command,
             policy: self.policy.clone(),
             volume_options: self.guest.disks.iter().map(options).collect(),

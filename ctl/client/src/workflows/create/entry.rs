@@ -11,7 +11,7 @@ use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_nam
 
 use crate::cluster::submit::{commit, rehearse_draft};
 use crate::operations::guests::stopping::allowance_s;
-use crate::operations::volumes::provision::ChosenBoards;
+use crate::operations::volumes::provision::{ChosenBoards, VolumeChoices};
 use crate::plan::executor::refusal;
 use crate::{Client, Code, Result};
 
@@ -73,10 +73,8 @@ pub struct GuestEntry<'a> {
     pub guest: &'a Guest,
     /// The digests of its images, by number.
     pub images: Vec<Digest>,
-    /// Where its volumes are. The default is its `board` and the next ones by number.
-    pub boards: Option<ChosenBoards>,
-    /// The copy that it starts from, if its disks cannot tell.
-    pub first_copy: Option<BoardId>,
+    /// Where its volumes are, and which of them the boards create.
+    pub volumes: VolumeChoices,
     /// Who changes it from now on.
     pub manager: Manager,
     /// The options of its volumes.
@@ -92,8 +90,7 @@ impl<'a> GuestEntry<'a> {
         Self {
             guest: &files.guest,
             images: files.images.iter().map(|it| it.image.digest.0).collect(),
-            boards: None,
-            first_copy: None,
+            volumes: VolumeChoices::default(),
             manager: Manager::File,
             volume_options: files.volume_options(),
             policy: GuestPolicy::NONE,
@@ -110,10 +107,15 @@ impl<'a> GuestEntry<'a> {
         let mut new =
             new.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))?;
         (new.manager, new.policy) = (self.manager, self.policy.clone());
-        new.first_copy = self.first_copy;
+        new.first_copy = self.volumes.first_copy;
         let definition = &mut new.definition;
         definition.stop_timeout_s = self.stop_timeout_s;
-        if let Some(ChosenBoards { home, all }) = self.boards {
+        for volume in definition.volumes.iter_mut().filter(|it| it.is_stored()) {
+            if let Some(mib) = self.volumes.blank.get(volume.name.as_str()) {
+                (volume.is_blank, volume.size_mib) = (true, *mib);
+            }
+        }
+        if let Some(ChosenBoards { home, all }) = self.volumes.boards {
             new.replicas.among = all;
             let stored = definition.volumes.iter_mut().filter(|it| it.is_stored());
             stored.for_each(|it| it.board = home);

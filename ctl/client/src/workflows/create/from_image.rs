@@ -245,6 +245,7 @@ impl Prepared {
         let name = &self.files.guest.name;
         client
             .uncancellable(|client| self.finish(client, guest))
+            .and_then(|()| self.volumes.await_blanks(client))
             .map_err(|error| {
                 error.map_message(|why| format!("guest {name} is created, but {why}"))
             })?;
@@ -264,8 +265,7 @@ impl Prepared {
         begun.create(client, std::mem::take(&mut self.volumes.new))?;
         let name = files.guest.name.as_str();
         let entry = GuestEntry {
-            boards: self.volumes.placements.get(name).copied(),
-            first_copy: self.volumes.first_copies.get(name).copied(),
+            volumes: self.volumes.choices(name),
             manager: Manager::Command,
             policy: self.policy.clone(),
             ..GuestEntry::of(files)

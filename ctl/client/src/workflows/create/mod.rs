@@ -128,16 +128,15 @@ impl Request for CreateGuestRequest {
             &volumes,
         )?;
         client.notes(&volumes.notes);
-        client.notes(volumes.small.iter().map(Growth::advice));
+        client.notes(volumes.small.iter().filter_map(Growth::advice));
         files.keep_boot_images(&client.config().path)?;
-        // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
+        // Uploads come first, so that a cancelled request leaves no guest and can be repeated.
         volumes.use_existing(client)?;
-        create_missing(client, volumes.new)?;
+        create_missing(client, std::mem::take(&mut volumes.new))?;
         let starts = files.guest.starts && !self.stopped;
         let name = files.guest.name.as_str();
         let entry = GuestEntry {
-            boards: volumes.placements.get(name).copied(),
-            first_copy: volumes.first_copies.get(name).copied(),
+            volumes: volumes.choices(name),
             policy,
             ..GuestEntry::of(&files)
         };
@@ -148,6 +147,7 @@ impl Request for CreateGuestRequest {
             let wanted = Wanted::Running;
             submit(client, Operation::Want { guest, wanted })?;
         }
+        volumes.await_blanks(client)?;
         let done = format!("guest {name} is created (number {guest})");
         Created::after_waiting(client, done, guest, starts, self.wait)
     }

@@ -65,7 +65,11 @@ fn copies_are_compared_again_before_an_old_plan_attaches_them() {
     let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "old", "june", 1);
+    rig.settle();
+    adopt(client, "old").unwrap();
     rig.put(BETA, "old", "june", 1);
+    rig.fake.cluster.sleep(Duration::from_secs(3));
+    adopt(client, "old").unwrap();
     rig.edit("'data'", "'old'");
     let plan = plan_apply(client, request!("restart": true)).unwrap();
     rig.put(BETA, "old", "july", 1);
@@ -85,6 +89,7 @@ fn a_volume_that_begins_like_a_qcow2_file_is_copied_as_it_is() {
         .as_mut()
         .unwrap()
         .put("raw", bytes.clone());
+    adopt(client, "raw").unwrap();
     rig.edit("'data'", "'raw'");
     stored(plan_apply(client, request!()))
         .execute(client)

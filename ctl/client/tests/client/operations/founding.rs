@@ -54,6 +54,8 @@ fn a_cluster_that_is_founded_again_finds_its_copies_but_takes_no_other_volume() 
             });
         }
         let client = &mut rig.client();
+        assert_fails(wait_until_up(client, TIMEOUT), Code::Conflict);
+        adopt(client, "one").unwrap();
         let error = wait_until_up(client, TIMEOUT).err();
         assert_eq!(
             error.map(|it| it.code),

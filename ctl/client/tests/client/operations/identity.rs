@@ -7,7 +7,7 @@ use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
 use hearth_client::guests::lifecycle::{plan_delete, plan_delete_with_volumes};
 use hearth_client::volumes::{self, VolumeRole, plan_adopt, plan_export, plan_remove};
-use hearth_client::{Client, Code, Plan as _, Result};
+use hearth_client::{Client, Code, Plan as _};
 use serde_json::json;
 use storage::dataset_info::Metadata;
 use test_boards::Io;
@@ -64,12 +64,6 @@ fn roles(client: &mut Client, name: &str) -> Vec<VolumeRole> {
 fn delete_db(rig: &Rig<RealBoards>, client: &mut Client) {
     rig.want(DB, Wanted::Stopped);
     plan_delete(client, "db").unwrap().execute(client).unwrap();
-}
-
-fn adopt(client: &mut Client, name: &str) -> Result<()> {
-    plan_adopt(client, request!("name": name))?
-        .execute(client)
-        .map(drop)
 }
 
 #[test]
@@ -232,6 +226,21 @@ fn a_guest_does_not_start_on_a_foreign_volume_until_that_is_adopted() {
     assert!(!rig.runs(DB), "it has run, so `apply` does not decide that");
     adopt(&mut client, "data").unwrap();
     assert_eq!(rig.read_db(), b"mine");
+}
+
+#[test]
+fn a_table_that_names_a_foreign_volume_is_refused_until_that_is_adopted() {
+    let rig = Rig::real("");
+    let mut client = rig.connect();
+    rig.boards(|it| it.put(ALPHA, "data", b"gold", 2));
+    rig.append(&DB_TABLE.replace("copies = 2", "copies = 1"));
+    let refusal = apply(&mut client, false).unwrap_err().message;
+    let advice = "`hearth volume adopt data --board alpha`";
+    assert!(refusal.contains(advice), "{refusal}");
+    assert_eq!(client.view().unwrap().state.guests().count(), 0);
+    adopt(&mut client, "data").unwrap();
+    apply(&mut client, false).unwrap();
+    assert_eq!(rig.read_db(), b"gold");
 }
 
 #[test]

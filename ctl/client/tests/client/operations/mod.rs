@@ -1,6 +1,7 @@
 //! Plans, executes and cancels long operations through the library, against fake boards in virtual time.
 
 mod absent_boards;
+mod blank_volumes;
 mod clones;
 mod cluster;
 mod compose;

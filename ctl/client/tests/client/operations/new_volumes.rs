@@ -168,5 +168,6 @@ fn no_guest_gets_a_volume_that_is_still_being_written() {
     rig.add_guest("nas", "volume = 'half', image = 'seed.img'");
     assert_fails(apply(client, false), Code::Busy);
     rig.pool(ALPHA, |it| it.unfinished.clear());
+    adopt(client, "half").unwrap();
     apply(client, false).unwrap();
 }

@@ -12,6 +12,7 @@ use cluster_proto::state::types::{Class, EventKind, Operation, Phase, ReplicaObs
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use hearth_client::apply::{Applied, plan_apply};
+use hearth_client::volumes::plan_adopt;
 use hearth_client::{
     CancelToken, Client, ClusterConfig, Code, ConfigSource, Environment, Plan as _, Progress,
     Result, Waited, startup,
@@ -94,6 +95,13 @@ pub fn assert_never_started(client: &mut Client, name: &str) {
 /// Applies the configuration, whatever that destroys.
 pub fn apply(client: &mut Client, restart: bool) -> Result<Applied> {
     plan_apply(client, request!("restart": restart))?.execute(client)
+}
+
+/// Adopts the foreign volume of that name.
+pub fn adopt(client: &mut Client, name: &str) -> Result<()> {
+    plan_adopt(client, request!("name": name))?
+        .execute(client)
+        .map(drop)
 }
 
 /// The configuration of a guest with one disk.

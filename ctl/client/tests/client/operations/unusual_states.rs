@@ -156,7 +156,7 @@ fn a_pending_disk_that_only_the_owner_has_does_not_prevent_a_failover() {
     rig.edit("replace_after = 10", "replace_after = 600");
     apply(&mut client, false).unwrap();
     rig.power(other, false);
-    let disk = "{ volume = 'logs', size = 1, copies = 2, replace_after = 600 }";
+    let disk = "{ volume = 'logs', image = 'seed.img', size = 1, copies = 2, replace_after = 600 }";
     rig.edit("= 600 }", &format!("= 600 }}, {disk}"));
     apply(&mut client, false).unwrap();
     rig.power(other, true);
@@ -178,7 +178,7 @@ fn a_pending_disk_that_was_lost_with_a_card_does_not_prevent_a_failover() {
     let (rig, mut client) = start();
     let owner = rig.boards(|it| it.owner("db")).unwrap();
     let other = ALPHA + BETA - owner;
-    let disk = "{ volume = 'logs', size = 1, copies = 2, replace_after = 600 }";
+    let disk = "{ volume = 'logs', image = 'seed.img', size = 1, copies = 2, replace_after = 600 }";
     rig.edit("= 10 }", &format!("= 600 }}, {disk}"));
     apply(&mut client, false).unwrap();
     rig.power(other, false);

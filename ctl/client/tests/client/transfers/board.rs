@@ -256,13 +256,7 @@ impl DiskJobs for Board {
                 (state, board),
                 &|_| false,
             );
-            for task in found.tasks {
-                jobs.run(&JobRequest {
-                    id: hearth_pack::secret::random_number().unwrap(),
-                    task,
-                });
-            }
-            found.outcome
+            found.start(jobs)
         })
     }
 

@@ -31,7 +31,9 @@ impl Survey<'_> {
     ) -> Result<BoardSet> {
         let (state, silent) = (&self.view.state, self.silent(boards));
         let is_further = !is_present && !silent.is_empty() && volume.origin().is_some();
-        let Some(guest) = volume.id.filter(|_| is_further) else {
+        let is_left_to_boards =
+            self.is_blank(volume, boards) || self.can_do_without_away(volume, boards);
+        let Some(guest) = volume.id.filter(|_| is_further && !is_left_to_boards) else {
             return Ok(boards);
         };
         let is_replicated = volume.kind == VolumeKind::Replicated;
@@ -104,7 +106,7 @@ pub(super) fn pending_volumes(state: &FullClusterState) -> BTreeMap<String, Boar
 /// newest.
 ///
 /// The guest may then start on any of these boards, and overwrites the other copies. So a board counts only if each
-/// further volume was `created_on` it.
+/// further volume was `created_on` it. The boards themselves confirm the blank ones.
 pub fn provided_boards(
     client: &mut Client,
     view: &ClusterView,
@@ -117,8 +119,11 @@ pub fn provided_boards(
     let Some(set) = view.state.replicas(guest).filter(|_| changes_set) else {
         return Ok(None);
     };
-    let complete = boards_with(client, view, set.boards, next)?;
-    let gained = next
+    let mut filled = next.clone();
+    let blank = Vec::from_iter(view.state.blank_volumes(guest).map(|it| &it.name));
+    (filled.volumes).retain(|it| !it.is_blank && !blank.contains(&&it.name));
+    let complete = boards_with(client, view, set.boards, &filled)?;
+    let gained = filled
         .replicated()
         .filter(|new| present.replicated().all(|it| it.name != new.name));
     let boards = gained.fold(complete, |boards, it| {

@@ -31,6 +31,9 @@ impl<'a> Survey<'a> {
             return self.hand_over(volume, former, boards);
         }
         self.refuse_shared(volume, boards)?;
+        if self.is_blank(volume, boards) {
+            return Ok(boards);
+        }
         self.refuse_unreachable_kept(volume)?;
         self.refuse_orphans(volume, boards)?;
         let (holders, current) = (
@@ -56,6 +59,7 @@ impl<'a> Survey<'a> {
             );
             return Err(refusal(Code::Busy, why));
         }
+        self.refuse_foreign(volume, holders)?;
         let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
         let is_pending = !self.pending_copies(volume).is_empty();
         if !silent.is_empty() && !is_pending && current.is_empty() {

@@ -24,7 +24,7 @@ impl Survey<'_> {
     /// Takes the datasets that only have the name of a guest's volume off the disks, so that none passes for a copy.
     ///
     /// A guest that has never run may get them if it has no copy yet or comes from the boot package, like any guest
-    /// whose table names an existing volume. That is how a cluster that is founded again finds its volumes.
+    /// whose table names an existing volume, once they are adopted.
     pub(super) fn set_aside_namesakes(&mut self) {
         let state = &self.view.state;
         for volume in state.all_volumes().filter(|it| it.is_stored()) {
@@ -40,6 +40,7 @@ impl Survey<'_> {
             let is_present = state.volumes_of(volume.guest).any(|it| it.id == volume.id);
             if (others == holders || volume.id.is_inherited())
                 && is_present
+                && !volume.is_blank
                 && !may_have_run(state, volume.guest)
             {
                 continue;
@@ -63,11 +64,9 @@ impl Survey<'_> {
     /// others up to date. Returns the boards that are known to be as good, or none if no copy was chosen.
     pub(super) fn choose_first_copy(&mut self, volume: &Configured, boards: BoardSet) -> BoardSet {
         let silent = self.silent(boards);
-        // A board that has yet to join may bring volumes along, and one that answers without a disk gets none later.
-        let is_away = |it| self.view.has_ever_joined(it) && self.view.report(it).is_none();
         if volume.id.is_some()
             || volume.kind != VolumeKind::Replicated
-            || !silent.iter().all(is_away)
+            || !silent.iter().all(|it| self.is_away(it))
         {
             return BoardSet(0);
         }
@@ -95,8 +94,13 @@ impl Survey<'_> {
             state.volume_on(name.as_str(), boards),
         );
         let copies = || holders.iter().filter_map(|it| self.copy_on(it, name));
+        let all_answer = hosts(self.view).iter().all(|it| self.view.answers(*it));
         let (all, current) = match state.kept_volumes().find(|it| Some(it.id) == id) {
             Some(kept) if !self.silent(kept.current).is_empty() => return None,
+            // It was adopted, and no board can have another copy.
+            Some(kept) if kept.current.is_empty() && kept.boards.len() == 1 && all_answer => {
+                (holders, holders)
+            }
             Some(kept) if copies().all(|it| it.id == kept.id) => {
                 (kept.boards, kept.current & holders)
             }
@@ -107,10 +111,6 @@ impl Survey<'_> {
                     current: boards,
                     may_disagree: false,
                 });
-            }
-            // It is adopted, and no board can have another copy.
-            _ if holders.len() == 1 && hosts(self.view).iter().all(|it| self.view.answers(*it)) => {
-                (holders, holders)
             }
             _ => return None,
         };
@@ -169,7 +169,30 @@ impl Survey<'_> {
         Err(refusal(Code::Unreachable, why))
     }
 
-    /// Plans to adopt the datasets that a guest gets on `boards`, unless the cluster knows them as one volume.
+    /// Refuses to give a guest a dataset that the cluster does not know. It may be anybody's.
+    pub(super) fn refuse_foreign(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
+        let name = &volume.name;
+        let foreign_id = |board| {
+            let copy = self.copy_on(board, name);
+            copy.filter(|it| it.role == VolumeRole::Foreign && it.ready)
+                .map(|it| it.id)
+        };
+        let Some(id) = boards.iter().find_map(foreign_id) else {
+            return Ok(());
+        };
+        let holders: BoardSet = (boards.iter().filter(|it| foreign_id(*it) == Some(id))).collect();
+        let option = name_list(self.view, &Vec::from_iter(holders.iter())).join(",");
+        let why = format!(
+            "guest {} names the volume {name}, and the cluster does not know the one of that name ({}). If it is the \
+             right one, run `hearth volume adopt {name} --board {option}`. Otherwise choose another `volume`, or \
+             delete it with `hearth volume remove {name} --board {option}`",
+            volume.guest,
+            self.size_and_boards(holders, name)
+        );
+        Err(refusal(Code::Conflict, why))
+    }
+
+    /// Plans to merge the volumes that a guest gets on `boards`, unless the cluster knows them as one.
     pub(super) fn plan_adoption(
         &mut self,
         volume: &Configured,
@@ -209,6 +232,7 @@ impl Survey<'_> {
                 self.note_silent(name, silent);
                 return Ok(());
             }
+            self.refuse_foreign(volume, holders)?;
             let is_one_volume = copies.iter().all(|it| it.id == copies[0].id);
             // Replicas know which of them is the newest.
             if !is_one_volume && copies.iter().any(|it| it.replica == 0) {
@@ -221,6 +245,7 @@ impl Survey<'_> {
             );
             self.effect(name, None, &text);
         }
+        self.refuse_foreign(volume, holders)?;
         self.found.adopted.push((name.clone(), holders));
         Ok(())
     }

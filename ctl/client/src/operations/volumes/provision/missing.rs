@@ -1,4 +1,5 @@
-//! Carries out a survey: places and creates the volumes that are missing, and grows those that are too small.
+//! Carries out a survey: places the volumes that are missing, creates those that the boards cannot, and has those grown
+//! that are too small.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -12,7 +13,6 @@ use hearth_pack::{ImageSource, Size, boot};
 use storage::VolumeName;
 
 use super::types::Provision;
-use super::types::volume_of;
 use crate::cluster::submit::submit;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::cleanup::remove_when_released;
@@ -20,7 +20,7 @@ use crate::operations::volumes::create::{
     Contents, VolumeSpec, create_volume, retry_waiting_guests,
 };
 use crate::operations::volumes::disks::{VolumeCopy, VolumeInfo, disk, mib};
-use crate::operations::volumes::grow::grow_online;
+use crate::operations::volumes::grow::GrowthOrder;
 use crate::operations::volumes::identity::{adopt, adopt_as_new, delete_kept};
 use crate::operations::volumes::task::{run_when_released, wire_name};
 use crate::operations::volumes::template_copy;
@@ -55,6 +55,8 @@ pub struct Missing {
     pub(super) holder: Option<BoardId>,
     /// It is a container's image, and takes the place of any kept volume of its name.
     pub(super) is_image: bool,
+    /// The guests that get it, if the cluster state does not have it yet.
+    pub(super) new_for: Vec<String>,
     /// What to tell the operator when it is created.
     pub(super) note: Option<String>,
 }
@@ -66,6 +68,11 @@ impl Missing {
 
     pub fn boards(&self) -> BoardSet {
         self.boards
+    }
+
+    /// True if the boards create it, once its guest's definition is committed.
+    pub fn is_blank(&self) -> bool {
+        !self.new_for.is_empty() && matches!(self.origin, Origin::Zeros | Origin::Template(_))
     }
 
     /// True if another board has the volume already.
@@ -186,7 +193,7 @@ impl Provision {
     }
 }
 
-/// Creates the volumes of a survey that has just been made, one after another.
+/// Creates the volumes of a survey that has just been made, one after another. A blank one only gets its template.
 pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> {
     if volumes.is_empty() {
         return Ok(());
@@ -200,17 +207,19 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
     }
     template_copy::provide_all(client, &view, &templates)?;
     let mut created = Vec::new();
-    for Missing {
-        name,
-        boards,
-        bytes,
-        is_thin,
-        origin,
-        holder,
-        is_image,
-        note,
-    } in volumes
-    {
+    for volume in volumes {
+        let is_blank = volume.is_blank();
+        let Missing {
+            name,
+            boards,
+            bytes,
+            is_thin,
+            origin,
+            holder,
+            is_image,
+            note,
+            ..
+        } = volume;
         if client.is_cancelled() {
             return Err(
                 Code::Cancelled.error(format!("cancelled before volume {name} was created"))
@@ -225,6 +234,9 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             if !away.is_empty() {
                 delete_kept(client, kept, away)?;
             }
+        }
+        if is_blank {
+            continue;
         }
         // Another check would read the cluster state and the disks, which takes far longer than creating these.
         let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
@@ -264,6 +276,9 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             }
         }
     }
+    if created.is_empty() {
+        return Ok(());
+    }
     retry_waiting_guests(client, |volume| {
         created.iter().any(|it| volume.name == it.as_str())
     })
@@ -273,57 +288,60 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
 pub struct Growth {
     /// The volume.
     pub name: VolumeName,
-    /// The guest that has it now.
-    pub guest: Option<GuestId>,
-    /// True if that guest keeps running meanwhile.
-    pub is_online: bool,
+    /// The guest that has it or gets it at its next start, and the ID under which it does.
+    pub(super) user: Option<(GuestId, VolumeId)>,
     /// The boards that have it.
-    pub boards: BoardSet,
-    /// Its present size in bytes.
-    pub from: u64,
+    pub(super) boards: BoardSet,
+    /// Its present size in bytes, or a larger one than `to` that the boards have yet to give it.
+    pub(super) from: u64,
     /// Its configured size in bytes.
-    pub to: u64,
+    pub(super) to: u64,
 }
 
 impl Growth {
-    /// The guest that must be stopped meanwhile.
-    pub fn stops(&self) -> Option<GuestId> {
-        self.guest.filter(|_| !self.is_online)
+    /// The plan's line for it.
+    pub fn describe(&self) -> String {
+        let (name, from, to) = (&self.name, Size(self.from), Size(self.to));
+        match self.from < self.to {
+            true => format!("volume {name}: grows from {from} to {to}"),
+            false => format!("volume {name}: is to have {to}, and no longer {from}"),
+        }
     }
 
     /// What to tell an operator whose command does not grow it.
-    pub fn advice(&self) -> String {
-        let remedy = match self.is_online {
-            true => "`hearth apply` grows it",
-            false => {
-                "`hearth apply --restart` stops its guest, grows it, and starts the guest again"
-            }
-        };
-        format!(
-            "volume {} has {}, less than its `size` of {}: {remedy}",
-            self.name,
-            Size(self.from),
-            Size(self.to)
-        )
+    pub fn advice(&self) -> Option<String> {
+        let (name, from, to) = (&self.name, Size(self.from), Size(self.to));
+        (self.from < self.to).then(|| {
+            format!(
+                "volume {name} has {from}, less than its `size` of {to}: `hearth apply` grows it"
+            )
+        })
     }
 }
 
-/// Grows a volume to its configured `size`. Unless that is done online, its guest must have been stopped.
+/// Grows a volume to its configured `size`. If a guest has it, the boards do that, at the latest when they next can.
 pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
-    let (view, mib) = (client.view()?, mib(growth.to)?);
-    let mut unused = growth.boards;
-    if let Some(guest) = growth.guest.filter(|_| growth.is_online) {
-        grow_online(client, guest, &growth.name, mib)?;
-        // That leaves the copies which a pending change has created.
-        let volume = volume_of(&view.state, guest, &growth.name);
-        unused = unused - volume.map_or(unused, |it| view.state.boards_of(it));
+    let (name, mib) = (&growth.name, mib(growth.to)?);
+    if let Some((guest, volume)) = growth.user {
+        let order = GrowthOrder { guest, volume, mib };
+        if !order.run(client, Wait::Unlimited)? {
+            client.note(growth_note(name, growth.to));
+        }
+        return Ok(());
     }
     let task = JobTask::Grow {
-        name: wire_name(&growth.name),
+        name: wire_name(name),
         mib,
     };
-    for board in unused.iter() {
-        run_when_released(client, &view, board, &task)?;
-    }
-    Ok(())
+    let view = client.view()?;
+    let mut boards = growth.boards.iter();
+    boards.try_for_each(|it| run_when_released(client, &view, it, &task))
+}
+
+/// Says that the boards have yet to grow a volume.
+pub(super) fn growth_note(name: &VolumeName, bytes: u64) -> String {
+    format!(
+        "volume {name} grows to {} as soon as its board is there and has the space",
+        Size(bytes)
+    )
 }

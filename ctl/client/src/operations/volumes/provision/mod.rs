@@ -3,12 +3,14 @@
 //! Guests on different boards may use one name for different volumes, so every decision is made for one guest and its
 //! boards. [`types`] has the input and the result of
 //! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
-//! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] creates and grows volumes.
+//! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] uploads and grows volumes.
+//! The boards create the [`blank`] ones.
 //! [`space`] checks that they fit, [`other_disks`] looks for them on disks that their boards do not use, and
 //! [`absent_boards`] does without a board. [`existing`] deals with kept and foreign volumes.
 
 mod absent_boards;
 mod attach;
+mod blank;
 mod boot;
 mod existing;
 mod missing;
@@ -24,12 +26,15 @@ use super::disks::disks;
 use crate::cluster::key_guard::Use;
 use crate::{Client, ClusterView, Result};
 use survey::Survey;
-use types::volume_of;
 
 pub use absent_boards::{provided_boards, record_provided};
+pub use blank::await_blanks;
 pub use missing::{Growth, Missing, create_missing, grow_to_size, replace_overwritten};
 pub use other_disks::refuse_unused_pools;
-pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope, UnboundGuests};
+pub(super) use types::volume_of;
+pub use types::{
+    Absent, ChosenBoards, Compared, Configured, Provision, Scope, UnboundGuests, VolumeChoices,
+};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.
 ///
@@ -85,6 +90,7 @@ pub fn survey(
         .found
         .new
         .sort_by_key(|it| !matches!(it.origin, missing::Origin::BootEntry(_)));
+    survey.found.note_blanks()?;
     survey.check_total_space()?;
     survey.note_released();
     Ok(survey.found)

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::Volume;
 use hearth_pack::Size;
 
-use super::missing::{Growth, Missing, Origin};
+use super::missing::{Growth, Missing, Origin, growth_note};
 use super::survey::Survey;
 use super::types::Configured;
 use crate::operations::volumes::disks::Disk;
@@ -55,9 +55,11 @@ impl Survey<'_> {
                 "volume {name} is thin and may grow to {}, but {} has only {} free: watch `hearth volume list`, \
                  since a guest cannot write to a full pool",
             Size(bytes), disk.board, Size(disk.free_bytes)));
+        let is_new = holder.is_none() && self.recorded(volume).is_none();
         Ok(Missing {
             note,
             holder,
+            new_for: Vec::from_iter(is_new.then(|| volume.guest.clone())),
             is_image: volume.is_container_image(),
             name: name.clone(),
             boards,
@@ -99,31 +101,34 @@ impl Survey<'_> {
             .filter(|it| !self.holders(*it, name).is_empty())
             .unwrap_or(boards);
         let sizes = || current.iter().filter_map(|it| self.size_on(it, name));
-        let (Some(to), Some(least), Some(most)) =
-            (volume.source.size, sizes().min(), sizes().max())
-        else {
+        let recorded = self.recorded(volume);
+        let user = recorded.or_else(|| self.other_users(volume, boards).first().copied());
+        // After a change of `board`, the guest has another volume of that name than it is to get.
+        let user = user.filter(|it| !(self.view.state.boards_of(it) & boards).is_empty());
+        let ordered = user.map_or(0, |it| u64::from(it.size_mib) << 20);
+        let Some(to) = volume.source.size else {
             return Ok(());
         };
-        if most > to {
+        // Without a copy that answers, only the cluster state knows a size.
+        let least = sizes().min().unwrap_or(ordered);
+        if let Some(most) = sizes().max().filter(|it| *it > to) {
             self.found.notes.push(format!(
                 "volume {name} has {}, more than its `size` of {}: no volume shrinks, so write `size = {}`",
                 Size(most),
                 Size(to),
                 most >> 20
             ));
-        } else if least < to {
-            let user = present.or_else(|| self.other_users(volume, boards).first().copied());
+        } else if least < to && ordered == to {
+            self.found.notes.push(growth_note(name, to));
+        } else if (1..to).contains(&least) || ordered > to {
             // A further copy is created at the size of the others.
             let new = self.found.new.iter().filter(|it| it.name == *name);
             let new = new.fold(BoardSet(0), |all, it| all | it.boards) & boards;
             self.found.small.push(Growth {
                 name: name.clone(),
-                guest: user.map(|it| it.guest),
-                is_online: user
-                    .and_then(|it| self.view.owner(it.guest))
-                    .is_some_and(|owner| self.disk(owner).is_some()),
+                user: user.map(|it| (it.guest, it.id)),
                 boards: self.holders(current, name) | new,
-                from: least,
+                from: if ordered > to { ordered } else { least },
                 to,
             });
             let mut disks = boards.iter().filter_map(|it| self.disk(it));

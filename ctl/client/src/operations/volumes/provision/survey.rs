@@ -253,9 +253,20 @@ impl Survey<'_> {
         boards: BoardSet,
         present: Option<&Volume>,
     ) -> Result<()> {
+        // A guest that gains copies of a local volume gets them by a resync.
+        if self.is_blank(volume, boards) && present.is_none_or(|it| it.kind == volume.kind) {
+            self.supply_template(volume, boards);
+            return Ok(());
+        }
         let (state, name) = (&self.view.state, &volume.name);
         let (holders, mut silent) = (self.holders(boards, name), self.silent(boards));
         let missing = boards - holders - silent;
+        let has_first_copy = self.found.first_copies.contains_key(&volume.guest);
+        if !silent.is_empty() && !has_first_copy && self.can_do_without_away(volume, boards) {
+            let text = format!("{} gets it later", board_names(self.view, silent));
+            self.effect(name, None, &text);
+            silent = BoardSet(0);
+        }
         let set = present.and_then(|it| state.replicas(it.guest));
         if holders.is_empty() && set.is_some_and(|it| it.generation == 0) {
             silent = silent | self.absent_candidates(volume);
@@ -311,8 +322,13 @@ impl Survey<'_> {
             return Ok(());
         }
         // Guests that only read a volume may share it.
-        let is_planned = |it: &Missing| it.name == *name && it.boards == missing;
-        if missing.is_empty() || self.found.new.iter().any(is_planned) {
+        let is_planned = |it: &&mut Missing| it.name == *name && it.boards == missing;
+        if let Some(planned) = self.found.new.iter_mut().find(is_planned) {
+            let is_new = !planned.new_for.is_empty();
+            planned.new_for.extend(is_new.then(|| volume.guest.clone()));
+            return Ok(());
+        }
+        if missing.is_empty() {
             return Ok(());
         }
         self.refuse_namesakes(name, missing)?;

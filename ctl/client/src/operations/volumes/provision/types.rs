@@ -10,6 +10,8 @@ use storage::VolumeName;
 use toml_edit::DocumentMut;
 
 use super::missing::{Growth, Missing, Origin, Overwritten, Placement};
+use crate::Result;
+use crate::operations::volumes::disks::mib;
 use crate::plan::loss::Loss;
 
 /// A volume as the configuration has it.
@@ -156,14 +158,16 @@ pub enum Scope {
 pub struct Provision {
     /// Volumes to create.
     pub new: Vec<Missing>,
+    /// The sizes in MiB of those that the boards create, by the names of guest and volume.
+    pub(super) blank: BTreeMap<(String, String), u32>,
     /// Unused volumes that are among the `losses`, since further copies take their place.
     pub overwritten: Vec<Overwritten>,
-    /// The boards that lack a template which a group needs, by template.
+    /// The boards that lack a template which a group or a blank volume needs, by template.
     pub templates: BTreeMap<String, BoardSet>,
     /// The boards for the volumes of guests that are new, or that get their first replicas, by guest.
     pub placements: BTreeMap<String, ChosenBoards>,
     /// The copies from which new guests start, by guest. Most need none chosen.
-    pub first_copies: BTreeMap<String, BoardId>,
+    pub(super) first_copies: BTreeMap<String, BoardId>,
     /// The guests from the boot package whose replicas get other boards than the cluster chose.
     pub founding: Vec<Placement>,
     /// The datasets that guests get, and that the cluster does not know as one volume yet.
@@ -197,6 +201,37 @@ impl Provision {
         }
     }
 
+    /// Keeps what the guests' definitions have to say about the new volumes.
+    pub(super) fn note_blanks(&mut self) -> Result<()> {
+        for volume in self.new.iter().filter(|it| it.is_blank()) {
+            // A template that has yet to be pulled has no size.
+            let size = Some(volume.bytes).filter(|it| *it != 0);
+            let mib = size.map_or(Ok(0), mib)?;
+            let keys = volume.new_for.iter();
+            let keys = keys.map(|guest| (guest.clone(), volume.name.to_string()));
+            self.blank.extend(keys.map(|it| (it, mib)));
+        }
+        Ok(())
+    }
+
+    /// What has been chosen for a guest's volumes.
+    pub fn choices(&self, guest: &str) -> VolumeChoices {
+        let blank = self.blank.iter().filter(|it| it.0.0 == guest);
+        VolumeChoices {
+            boards: self.placements.get(guest).copied(),
+            first_copy: self.first_copies.get(guest).copied(),
+            blank: blank.map(|(key, mib)| (key.1.clone(), *mib)).collect(),
+        }
+    }
+
+    /// Plans to give these boards these templates.
+    pub fn add_templates(&mut self, lacking: impl IntoIterator<Item = (String, BoardSet)>) {
+        for (name, boards) in lacking {
+            let known = self.templates.entry(name).or_default();
+            *known = *known | boards;
+        }
+    }
+
     /// True if a new volume or a group needs this template.
     pub fn needs_template(&self, name: &str) -> bool {
         self.templates.contains_key(name)
@@ -214,6 +249,27 @@ impl Provision {
             at_next_start,
         });
         self.losses.push(loss);
+    }
+}
+
+/// What the tool has chosen for one guest's volumes.
+#[derive(Default)]
+pub struct VolumeChoices {
+    /// Where they are. The default is the guest's `board` and the next ones by number.
+    pub boards: Option<ChosenBoards>,
+    /// The copy that the guest starts from, if its disks cannot tell.
+    pub first_copy: Option<BoardId>,
+    /// The sizes in MiB of those that the boards create, by name.
+    pub blank: BTreeMap<String, u32>,
+}
+
+impl VolumeChoices {
+    /// Those for volumes that exist already, on these boards.
+    pub fn on(boards: Option<ChosenBoards>) -> Self {
+        Self {
+            boards,
+            ..Self::default()
+        }
     }
 }
 

@@ -1,0 +1,106 @@
+//! The volumes that the boards create by themselves, because they hold only zeros or a template.
+
+use std::collections::BTreeSet;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::state::types::Volume;
+
+use super::missing::Origin;
+use super::survey::Survey;
+use super::types::{Configured, Provision};
+use crate::cluster::wait::{DISK_WAIT, Waited, wait_until};
+use crate::operations::replicas::board_names;
+use crate::{Client, ClusterView, Code, Result};
+
+impl<'a> Survey<'a> {
+    /// The volume as its guest's present or pending definition has it.
+    pub(super) fn recorded(&self, volume: &Configured) -> Option<&'a Volume> {
+        let definitions = self.view.state.definitions_of(volume.id?);
+        let mut volumes = definitions.flat_map(|it| it.stored());
+        volumes.find(|it| it.name == volume.name.as_str())
+    }
+
+    /// True if the boards have been asked for this volume on some of `boards`, and still see to all its copies.
+    pub(super) fn is_blank(&self, volume: &Configured, boards: BoardSet) -> bool {
+        self.recorded(volume)
+            .is_some_and(|it| it.is_blank && !(self.view.state.boards_of(it) & boards).is_empty())
+    }
+
+    /// True for a new, empty volume that need not wait for some of its `boards`, which are away. They create their
+    /// copies when they return.
+    pub(super) fn can_do_without_away(&self, volume: &Configured, boards: BoardSet) -> bool {
+        let (state, silent) = (&self.view.state, self.silent(boards));
+        // An existing guest would wait for them, unless the volume joins replicated ones that it keeps.
+        let keeps_set = |guest| state.replicated(guest).any(|it| !self.is_released(it));
+        volume.origin() == Some(Origin::Zeros)
+            && volume.id.is_none_or(keeps_set)
+            && self.recorded(volume).is_none()
+            && self.holders(boards, &volume.name).is_empty()
+            && silent != boards
+            && silent.iter().all(|it| self.is_away(it))
+    }
+
+    /// A board that has yet to join may bring volumes along, and one that answers without a disk gets none later.
+    pub(super) fn is_away(&self, board: BoardId) -> bool {
+        self.view.has_ever_joined(board) && !self.view.answers(board)
+    }
+
+    /// Plans to give a blank volume's template to those of its `boards` that wait for it.
+    pub(super) fn supply_template(&mut self, volume: &Configured, boards: BoardSet) {
+        let Some(Origin::Template(template)) = volume.origin() else {
+            return;
+        };
+        let waits = |board: &BoardId| {
+            self.disk(*board).is_some_and(|it| {
+                it.any_volume(&volume.name).is_none() && it.template(&template).is_none()
+            })
+        };
+        let waiting: BoardSet = boards.iter().filter(waits).collect();
+        if !waiting.is_empty() {
+            self.found.add_templates([(template.to_string(), waiting)]);
+        }
+    }
+}
+
+impl Provision {
+    /// Waits as [`await_blanks`] does, for the guests that get new blank volumes.
+    ///
+    /// # Errors
+    /// A board takes too long.
+    pub fn await_blanks(&self, client: &mut Client) -> Result<()> {
+        let guests = BTreeSet::from_iter(self.blank.keys().map(|it| it.0.as_str()));
+        match guests.is_empty() {
+            true => Ok(()),
+            false => await_blanks(client, &Vec::from_iter(guests)),
+        }
+    }
+}
+
+/// Waits until the boards that answer have created these guests' blank volumes. They go on if the wait is cancelled.
+///
+/// # Errors
+/// A board takes too long.
+pub fn await_blanks(client: &mut Client, guests: &[&str]) -> Result<()> {
+    let mut pending = |view: &ClusterView| {
+        let guests = guests.iter().filter_map(|it| view.guest_named(it).ok());
+        let volumes = guests.flat_map(|it| view.state.blank_volumes(it));
+        Vec::from_iter(volumes.filter_map(|it| describe_creation(view, it)))
+    };
+    match wait_until(client, Some(DISK_WAIT), &mut pending)? {
+        Waited::Complete | Waited::Cancelled(_) => Ok(()),
+        Waited::TimedOut(left) => Err(Code::Timeout.error(format!(
+            "{}. That needs a pool with free space, and the boards keep trying: see `hearth volume list`",
+            left.join("; ")
+        ))),
+    }
+}
+
+fn describe_creation(view: &ClusterView, volume: &Volume) -> Option<String> {
+    let can_create = |board: &BoardId| view.answers(*board) && view.state.tenure(*board).0 != 0;
+    let boards = view.state.boards_creating(volume).iter();
+    let boards: BoardSet = boards.filter(can_create).collect();
+    (!boards.is_empty()).then(|| {
+        let boards = board_names(view, boards);
+        format!("volume {} is being created on {boards}", volume.name)
+    })
+}
