@@ -106,11 +106,9 @@ impl Survey<'_> {
         // After a change of `board`, the guest has another volume of that name than it is to get.
         let user = user.filter(|it| !(self.view.state.boards_of(it) & boards).is_empty());
         let ordered = user.map_or(0, |it| u64::from(it.size_mib) << 20);
-        let Some(to) = volume.source.size else {
+        let (Some(to), Some(least)) = (volume.source.size, sizes().min()) else {
             return Ok(());
         };
-        // Without a copy that answers, only the cluster state knows a size.
-        let least = sizes().min().unwrap_or(ordered);
         if let Some(most) = sizes().max().filter(|it| *it > to) {
             self.found.notes.push(format!(
                 "volume {name} has {}, more than its `size` of {}: no volume shrinks, so write `size = {}`",
@@ -120,7 +118,7 @@ impl Survey<'_> {
             ));
         } else if least < to && ordered == to {
             self.found.notes.push(growth_note(name, to));
-        } else if (1..to).contains(&least) || ordered > to {
+        } else if least < to || ordered > to {
             // A further copy is created at the size of the others.
             let new = self.found.new.iter().filter(|it| it.name == *name);
             let new = new.fold(BoardSet(0), |all, it| all | it.boards) & boards;
