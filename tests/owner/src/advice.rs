@@ -1,7 +1,7 @@
 //! Follows the commands that a refusal or a trouble quotes, as far as a sensible owner would.
 
 use crate::facts::Facts;
-use crate::oracle::{IMAGE_STAMP, NO_STAMP};
+use crate::oracle::{IMAGE_STAMP, NO_STAMP, stamp_on};
 use crate::owner::Owner;
 use crate::rack::BOARD_NAMES;
 
@@ -82,13 +82,19 @@ impl Owner {
         followed
     }
 
-    /// Replaces the placeholders for which the owner knows a value: a template's file, and a board with a current copy.
+    /// Replaces the placeholders for which the owner knows a value: a template's file, a board with a current copy to
+    /// force, and one with an outdated copy to remove.
     fn fill_in_blanks(&self, line: &str) -> String {
-        let forced = line
-            .strip_prefix("volume force ")
-            .and_then(|it| it.strip_suffix(" --board BOARD"));
-        let holder = forced.and_then(|name| self.oracle.holders(Facts::read().guest(name)?).pop());
-        match holder {
+        let subject = |command| line.strip_prefix(command)?.strip_suffix(" --board BOARD");
+        let current = subject("volume force ")
+            .and_then(|name| self.oracle.holders(Facts::read().guest(name)?).pop());
+        let outdated = subject("volume remove ").and_then(|name| {
+            let facts = Facts::read();
+            let current = self.oracle.holders_of(&facts, name);
+            let mut others = facts.boards.into_iter().filter(|it| !current.contains(it));
+            others.find(|it| stamp_on(*it, name).is_some())
+        });
+        match current.or(outdated) {
             Some(board) => line.replace("BOARD", BOARD_NAMES[board]),
             None => line.replace("image add base FILE", "image add base seed.img"),
         }
@@ -135,6 +141,8 @@ impl Owner {
                 self.accept_removal(&facts, subject, board);
                 true
             }
+            // Volumes do not depend on the template that they were cloned from.
+            ("image delete", _) => true,
             _ => HARMLESS.contains(&command),
         }
     }

@@ -39,6 +39,8 @@ pub struct Guest {
     pub next_volumes: Vec<String>,
     /// The boards that are to have them.
     pub boards: Vec<usize>,
+    /// How many of those keep them once a move has ended.
+    staying: usize,
     /// After how many seconds a lost copy is rebuilt, if they are replicated.
     pub replace_after_s: Option<u32>,
 }
@@ -57,7 +59,7 @@ impl Guest {
     }
 
     pub fn copies(&self) -> usize {
-        self.boards.len()
+        self.staying
     }
 
     pub fn first_volume(&self) -> &str {
@@ -157,6 +159,7 @@ impl Facts {
                         volumes,
                         next_volumes: Vec::from_iter(next.stored().map(|it| it.name.to_string())),
                         boards: numbers(boards),
+                        staying: state.replicas(id).map_or(boards, |it| it.staying()).len(),
                         replace_after_s: state.replicas(id).map(|it| it.rules.replace_after_s),
                     });
                 }

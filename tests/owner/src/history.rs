@@ -1,5 +1,6 @@
 //! One history: a cluster's life from its first board until everything is deleted.
 
+use std::collections::BTreeSet;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::Mutex;
@@ -202,7 +203,9 @@ impl History {
             }
         }
         let listing = owner.terminal.ask("image list").unwrap_or_default();
-        for name in list(&listing["images"]).filter_map(|it| it["name"].as_str()) {
+        // An old card may have brought another template of the same name back.
+        let names = list(&listing["images"]).filter_map(|it| it["name"].as_str());
+        for name in BTreeSet::from_iter(names) {
             owner.request(&format!("image delete {name}"), true)?;
         }
         owner.settle()?;

@@ -92,7 +92,7 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
             && had_copies
             && guest.copies() < before.boards.len();
         let holders = owner.oracle.holders(&guest).len();
-        Rule::LostCopiesAreRebuilt.ensure(!is_due || holders == guest.copies(), || {
+        Rule::LostCopiesAreRebuilt.ensure(!is_due || holders >= guest.copies(), || {
             format!("{} has {holders} of {} copies", guest.name, guest.copies())
         })?;
     }

@@ -89,8 +89,9 @@ impl NewGuest {
         })?;
         if self.is_possible && owner.is_calm() {
             let usable = owner.usable_boards();
+            let can_take = |board: &usize| usable.contains(board) || has_space_again(*board);
             owner.expect(name, "has its copies on boards that can take them", |it| {
-                it.boards.iter().all(|board| usable.contains(board))
+                it.boards.iter().all(can_take)
             })?;
             expect_progress(owner, &guest)?;
         }
@@ -104,6 +105,12 @@ impl NewGuest {
             owner.edit_and_apply(&description, || folder::append(table), false, is_possible)?;
         self.finish(owner, is_applied)
     }
+}
+
+/// Whether deletions have freed a twentieth of a filled pool, which is what the choice of boards asks for.
+fn has_space_again(board: usize) -> bool {
+    let usage = rack::with(|it| it.boards.is_on(board).then(|| it.boards.usage(board)));
+    usage.is_some_and(|it| it.used + it.reserved <= it.capacity - it.capacity / 20)
 }
 
 /// Checks that a guest which should run gets to use its disks.

@@ -94,11 +94,22 @@ impl<'a> Survey<'a> {
     ) -> Result<()> {
         let (name, guest) = (&volume.name, &volume.guest);
         if holders.len() > 1 && !self.are_identical(holders, name)? {
+            // No copy can be removed while a pending change has the volume.
+            let state = &self.view.state;
+            let is_pending = self
+                .recorded(volume)
+                .is_some_and(|it| volume_of(state, it.guest, name).is_none());
+            let remove = match is_pending {
+                true => {
+                    format!("Drop its pending changes with `hearth guest revert {guest}`, remove")
+                }
+                false => "Remove".into(),
+            };
             return Err(refusal(
                 Code::Conflict,
                 format!(
                     "{} have different volumes called {name}, and guest {guest} would overwrite \
-                     one with another. Remove those that you do not mean (`hearth volume remove \
+                     one with another. {remove} those that you do not mean (`hearth volume remove \
                      {name} --board BOARD`); `hearth volume export {name} FILE --board BOARD` \
                      saves one first",
                     board_names(self.view, holders)
