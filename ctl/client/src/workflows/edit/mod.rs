@@ -15,14 +15,17 @@ mod request;
 mod show;
 mod table;
 
-use crate::operations::disk_pins;
+use std::time::Duration;
+
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{BackupRecord, Manager};
 use hearth_pack::{DiskPins, Lock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::wait::wait_until;
 use crate::operations::containers;
+use crate::operations::disk_pins;
 use crate::operations::firmware::pins;
 use crate::operations::load::{check_known, record_pins, with_only_guest, without_lines};
 use crate::operations::lock;
@@ -40,6 +43,9 @@ pub use backups::Backups;
 pub use file::is_in_file;
 pub use request::{ContainerChange, Edit, EditRequest, NO_ADDRESS, NewDisk, NewNic, Settings};
 pub use show::{DiskSettings, GuestSettings, NicSettings, show};
+
+/// How long a failed edit waits for a leader, before it judges whether the cluster has the change.
+const ELECTION_WAIT: Duration = Duration::from_secs(30);
 
 /// A guest that was changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -351,6 +357,11 @@ fn plan_of(
 
 /// True if the cluster still has the guest as `table` describes it.
 fn is_unchanged(client: &mut Client, table: &GuestTable) -> Result<bool> {
+    // A change whose answer was lost with the leader may still be committed by the next one.
+    wait_until(client, Some(ELECTION_WAIT), &mut |view| {
+        let pending = view.leader.is_none().then(|| "waiting for a leader".into());
+        Vec::from_iter(pending)
+    })?;
     let view = client.view()?;
     let guest = view.guest_named(&table.name)?;
     let newest = view.state.newest_definition(guest);
