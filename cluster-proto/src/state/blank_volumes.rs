@@ -94,7 +94,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// True if a guest could not start with its pending change, because a board has yet to create a volume that it needs.
+    /// True if a guest could not start with its pending change, because a board has yet to create one of its volumes.
     /// Those that join its replicated ones need only [one board](Self::pending_change).
     pub(super) fn awaits_blank_volume(&self, id: GuestId) -> bool {
         let pending = self.guest(id).and_then(|it| it.pending);

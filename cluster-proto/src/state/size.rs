@@ -35,7 +35,7 @@ const DEFINITION_BYTES: usize =
     3 * ITEM_HEAD + DEFINITION_HEAD_BYTES + 2 + MAX_NICS * NIC_BYTES + 2 + MAX_DISKS * NAME_BYTES;
 /// An event: its index, kind, reason, board, guest, name, epoch, service, size and cap.
 const EVENT_BYTES: usize = 8 + 1 + 1 + 2 + 3 + 2 + Name::MAX_BYTES + 8 + 3 + 2 + 2;
-/// A volume: its ID, name, guest, kind, board, size, `is_blank`, image, `read_only`, overlay, serial number and options.
+/// A volume: its ID, name, guest, kind, board, size, `is_blank`, image, `read_only`, overlay, serial and options.
 const VOLUME_BYTES: usize =
     8 + NAME_BYTES + 2 + 1 + 1 + 4 + 1 + size_of::<Digest>() + 1 + 5 + 2 + Serial::MAX_BYTES + 6;
 /// A detached volume's item: its ID, name, fate and two sets of boards. It takes the place of a guest's volume.

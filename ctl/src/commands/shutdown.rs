@@ -77,8 +77,11 @@ impl Render for ClusterShutdownReport {
         for it in &self.unclean {
             writeln!(f, "  {} did not end cleanly: {}", it.guest, it.why)?;
         }
-        self.absent
-            .iter()
-            .try_for_each(|it| writeln!(f, "  nobody hears {it}, so it may still be on"))
+        self.absent.iter().try_for_each(|it| {
+            writeln!(
+                f,
+                "  nobody hears {it}, or it was still booting, so it may still be on"
+            )
+        })
     }
 }

@@ -7,6 +7,7 @@ use crate::facts::{Facts, Guest};
 use crate::oracle::Rule;
 use crate::owner::{Outcome, Owner, require};
 use crate::rack::{self, BOARD_NAMES};
+use crate::terminal::list;
 
 const MAX_BOARDS: usize = 3;
 
@@ -144,10 +145,12 @@ pub fn shut_down(owner: &mut Owner) -> Outcome {
         .run_with("shutdown --force-after 2", owner.step.mishap.take());
     owner.count_pairs(mishap);
     rack::sleep(Duration::from_secs(10));
-    let is_off = rack::with(|it| it.boards_on().is_empty());
-    Rule::RequestsKeepTheirWord.ensure(is_off || outcome.is_err() || mishap.is_some(), || {
-        "a board is still on".into()
-    })?;
+    if let Some(answer) = outcome.ok().filter(|_| mishap.is_none()) {
+        let is_named = |board: &usize| list(&answer["absent"]).any(|it| it == BOARD_NAMES[*board]);
+        let is_told = rack::with(|it| it.boards_on()).iter().all(is_named);
+        Rule::RequestsKeepTheirWord
+            .ensure(is_told, || "a board is still on, unannounced".into())?;
+    }
     owner.terminal.record("the power is switched off and on");
     rack::with(|rack| boards.iter().for_each(|it| rack.boards.turn_on(*it)));
     rack::sleep(Duration::from_secs(5));

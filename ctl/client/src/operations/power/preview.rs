@@ -1,6 +1,6 @@
 //! What a shutdown of the cluster would do, and what would not come back.
 
-use cluster_proto::ids::{BoardSet, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestSet};
 
 use super::{order, return_text};
 use crate::cluster::words::duration_text;
@@ -24,7 +24,7 @@ pub(super) fn of(
             duration_text(force_after_s)
         )
     }));
-    let (heard, absent) = boards(view);
+    let (halting, absent) = boards(view);
     let verb = if wake_after_s.is_some() {
         "idle"
     } else {
@@ -32,12 +32,14 @@ pub(super) fn of(
     };
     steps.push(format!(
         "flush and {verb} {}; the cluster {}",
-        board_names(view, heard),
+        board_names(view, halting),
         return_text(wake_after_s)
     ));
     if !absent.is_empty() {
         let names = board_names(view, absent);
-        steps.push(format!("leave out {names}, which nobody hears"));
+        steps.push(format!(
+            "leave out {names}, which nobody hears or which is still booting"
+        ));
     }
     let waiting: GuestSet = state
         .guests()
@@ -54,12 +56,14 @@ pub(super) fn of(
     Effects::steps(steps).losing(losses.map(|it| Loss::new(LossKind::Memory, "the cluster", it)))
 }
 
-/// The boards that somebody hears, and the others. Witnesses are in neither set, since they stay on.
+/// The boards that will halt, and those that nobody hears or that have yet to join. Witnesses are in neither set, since
+/// they stay on.
 pub(super) fn boards(view: &ClusterView) -> (BoardSet, BoardSet) {
     let boards = view.state.boards().filter(|it| !it.1.witness);
     let all: BoardSet = boards.map(|it| it.0).collect();
-    let heard = all.iter().filter(|it| view.is_heard(*it)).collect();
-    (heard, all - heard)
+    let will_halt = |it: &BoardId| view.is_heard(*it) && view.state.tenure(*it).0 != 0;
+    let halting = all.iter().filter(will_halt).collect();
+    (halting, all - halting)
 }
 
 /// What is only in the boards' memory.

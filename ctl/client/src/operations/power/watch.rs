@@ -19,7 +19,7 @@ pub(crate) struct Watch {
     boards_wake: bool,
     /// Why guests did not shut down, by name.
     unclean: BTreeMap<String, String>,
-    /// The boards that nobody heard in the last view from before they began to halt.
+    /// The boards that were not in the cluster in the last view from before the others began to halt.
     absent: Vec<String>,
 }
 
