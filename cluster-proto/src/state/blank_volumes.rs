@@ -133,7 +133,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn pending_change(&self, id: GuestId) -> Option<PendingChange> {
         let guest = self.guest(id)?;
         let mut change = guest.pending?;
-        if change.replicas.is_none() && self.gained_volumes(id).any(|it| it.is_blank) {
+        if self.gained_volumes(id).next().is_none() {
+            // A change that only takes volumes away needs nothing of a board that gets a copy later.
+            change.provided_on = change.provided_on.map(|_| self.board_set());
+        } else if change.replicas.is_none() && self.gained_volumes(id).any(|it| it.is_blank) {
             change.provided_on = match self.gained_volumes(id).all(|it| it.is_blank) {
                 true => Some(guest.created_on),
                 false => change.provided_on.map(|it| it & guest.created_on),

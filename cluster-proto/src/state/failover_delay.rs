@@ -40,17 +40,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         id: GuestId,
         board: BoardId,
     ) -> Option<(PendingChange, &Definition)> {
-        let guest = self.guest(id)?;
-        let change = self.pending_change(id)?;
-        let is_provided = |boards| !(self.with_data(id) & boards).is_empty();
-        if guest.owner == board
-            || !self.awaits_board(id)
-            || !change.provided_on.is_none_or(is_provided)
-            || self.awaits_blank_volume(id)
-        {
+        if self.guest(id)?.owner == board || !self.awaits_board(id) {
             return None;
         }
-        Some((change, self.pending(id)?))
+        self.ready_change(id).zip(self.pending(id))
     }
 
     /// The definition by which placement judges a guest on `board`. A waiting guest would boot there with its pending

@@ -96,7 +96,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         let provided_on = provided_on.filter(|_| keeps_set);
         // A change that takes effect at once needs no slot of its own, so it is possible in a full cluster.
-        let is_at_once = self.may_promote(id, provided_on);
+        let is_at_once = self.is_unowned(id) && self.is_provided(id, provided_on);
         let present = is_at_once.then(|| self.definition(id));
         let replaced = present.into_iter().chain(self.pending(id));
         let freed: usize = replaced.map(|it| it.volumes.len()).sum();
@@ -207,19 +207,27 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         volumes.filter(move |new| self.replicated(id).all(|it| it.id != new.id))
     }
 
-    /// False while a guest has an owner, or if no board with its data has its new volumes. It then starts with its
-    /// former disks, and the change waits for a later start.
-    fn may_promote(&self, id: GuestId, provided_on: Option<BoardSet>) -> bool {
+    fn is_unowned(&self, id: GuestId) -> bool {
         self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
-            && provided_on.is_none_or(|it| !(self.with_data(id) & it).is_empty())
+    }
+
+    /// False if no board with a guest's data has the volumes that a change adds.
+    fn is_provided(&self, id: GuestId, provided_on: Option<BoardSet>) -> bool {
+        provided_on.is_none_or(|it| !(self.with_data(id) & it).is_empty())
+    }
+
+    /// A guest's pending change, if it could start with that. Otherwise it starts with its former disks, and the change
+    /// waits for a later start.
+    pub(super) fn ready_change(&self, id: GuestId) -> Option<PendingChange> {
+        let change = self.pending_change(id);
+        change.filter(|it| self.is_provided(id, it.provided_on) && !self.awaits_blank_volume(id))
     }
 
     /// Gives guests that have ended their pending definitions. This runs after each log entry.
     pub(super) fn promote_pending_changes(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
-            if let Some(pending) = self.pending_change(id)
-                && self.may_promote(id, pending.provided_on)
-                && !self.awaits_blank_volume(id)
+            if self.is_unowned(id)
+                && let Some(pending) = self.ready_change(id)
             {
                 self.promote_stored(id, pending);
             }

@@ -186,10 +186,7 @@ impl<D: DiskDriver> Volumes<D> {
         let queue = self.context.get().and_then(|it| it.pool.lock());
         queue.is_some_and(|queue| {
             let mut gained = cluster.gained_volumes(guest);
-            gained.any(|it| {
-                let dataset = queue.pool().find(&it.name);
-                dataset.is_none_or(|found| !it.owns_dataset(VolumeId(found.volume_id())))
-            })
+            gained.any(|it| reconcile::own_dataset(queue.pool(), it).is_none())
         })
     }
 

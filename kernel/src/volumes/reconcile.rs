@@ -156,7 +156,7 @@ fn markings<'a>(
 }
 
 /// The pool's copy of a guest's volume.
-fn own_dataset<'a>(pool: &'a Pool, volume: &Volume) -> Option<DatasetInfo<'a>> {
+pub(super) fn own_dataset<'a>(pool: &'a Pool, volume: &Volume) -> Option<DatasetInfo<'a>> {
     let dataset = pool.find(&volume.name);
     dataset.filter(|it| volume.owns_dataset(VolumeId(it.volume_id())))
 }
