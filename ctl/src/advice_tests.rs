@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
-use hearth_client::{ActionId, Advice};
+use cluster_proto::state::types::Reason;
 
 /// The folders whose sources have messages that quote commands.
 const FOLDERS: [&str; 2] = [".", "../kernel/src"];
@@ -16,7 +16,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
-        if name.contains("tests") || name == "target" {
+        if name.contains("tests") || name == "target" || name == "macros" {
             continue;
         } else if entry.path().is_dir() {
             found.extend(sources(&entry.path()));
@@ -27,10 +27,14 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// A source file without its tests.
+fn product(source: &str) -> &str {
+    source.split("#[cfg(test)]\nmod tests {").next().unwrap()
+}
+
 /// The commands that a source file has in backquotes, also where they continue on the next line.
 fn quoted_commands(source: &str) -> Vec<String> {
-    let product = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    let quotes = product.split("`hearth ").skip(1);
+    let quotes = product(source).split("`hearth ").skip(1);
     let command = |rest: &str| {
         let words = rest.split('`').next().unwrap().split_whitespace();
         Vec::from_iter(words.filter(|it| !["\\", "///", "//!", "//", "…"].contains(it))).join(" ")
@@ -38,11 +42,32 @@ fn quoted_commands(source: &str) -> Vec<String> {
     quotes.map(command).collect()
 }
 
+/// The commands that a source file gives to `advice!`. They may get further options later.
+fn advised_commands(source: &str) -> impl Iterator<Item = String> {
+    let calls = product(source).split("advice!(").skip(1);
+    calls.filter_map(|it| Some(it.split('"').nth(1)?.strip_prefix("hearth ")?.into()))
+}
+
+/// The string literals of a source file that quote a command, and are not given to `text!`.
+fn untyped_literals(source: &str) -> Vec<String> {
+    let lines = product(source)
+        .lines()
+        .filter(|it| !it.trim_start().starts_with("//"));
+    let code = String::from_iter(lines.map(str::trim))
+        .replace("\\\"", "")
+        .replace("'\"'", "");
+    let parts = Vec::from_iter(code.split('"'));
+    let (pairs, _) = parts.as_chunks();
+    let untyped = pairs
+        .iter()
+        .filter(|[before, literal]| literal.contains("`hearth ") && !before.ends_with("text!("));
+    untyped.map(|[_, literal]| (*literal).into()).collect()
+}
+
 /// An example for a word that is a placeholder, such as `{guest}`, `{}M{options}` or `BOARD`.
 fn filled(word: &str) -> &str {
     match word {
         "{command}" => "shutdown",
-        "{name}{options}" => "1 --size 1M",
         "SIZE" => "1M",
         "PROBE" => "tcp:22",
         _ if word.starts_with('{') || word.chars().all(|it| it.is_ascii_uppercase()) => "1",
@@ -51,12 +76,12 @@ fn filled(word: &str) -> &str {
 }
 
 /// Why the parser refuses `command`, which lacks the program's name.
-fn refusal(tool: &mut clap::Command, command: &str) -> Option<String> {
+fn refusal(tool: &mut clap::Command, command: &str, may_grow: bool) -> Option<String> {
     let words = command.split(' ').flat_map(|it| filled(it).split(' '));
     let words = ["hearth"].into_iter().chain(words);
     let error = tool.try_get_matches_from_mut(words).err()?;
     // A sentence that fills nothing in may only name a command or an option, and leave its operands out.
-    let is_mention = !command.contains('{');
+    let is_mention = may_grow || !command.contains('{');
     let is_incomplete = matches!(
         error.kind(),
         ErrorKind::MissingRequiredArgument
@@ -73,19 +98,14 @@ fn refusal(tool: &mut clap::Command, command: &str) -> Option<String> {
 #[test]
 fn all_advice_parses() {
     let mut tool = crate::whole_command_line();
-    let has_subject = |it| !matches!(it, ActionId::Upgrade | ActionId::RepairBackups);
-    let typed =
-        (ActionId::ALL.iter()).map(|it| Advice::new(*it, has_subject(*it).then_some("web")));
-    for advice in typed.chain([Advice::new(ActionId::Arm, None)]) {
-        let parsed = tool.try_get_matches_from_mut(advice.command.split(' '));
-        assert!(parsed.is_ok(), "{advice}: {parsed:?}");
-    }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (mut quoted, mut refused) = (0, String::new());
     for path in FOLDERS.iter().flat_map(|it| sources(&root.join(it))) {
-        for command in quoted_commands(&fs::read_to_string(&path).unwrap()) {
+        let source = fs::read_to_string(&path).unwrap();
+        let whole = quoted_commands(&source).into_iter().map(|it| (it, false));
+        for (command, may_grow) in whole.chain(advised_commands(&source).map(|it| (it, true))) {
             quoted += 1;
-            if let Some(why) = refusal(&mut tool, &command) {
+            if let Some(why) = refusal(&mut tool, &command, may_grow) {
                 refused += &format!("{}: `hearth {command}`: {why}\n", path.display());
             }
         }
@@ -95,12 +115,24 @@ fn all_advice_parses() {
 }
 
 #[test]
+fn the_libraries_quote_commands_only_as_advice() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let paths = ["client/src", "backup/src"]
+        .iter()
+        .flat_map(|it| sources(&root.join(it)));
+    let untyped = paths.flat_map(|it| untyped_literals(&fs::read_to_string(it).unwrap()));
+    // Scripts compare this `reason`, so it keeps its released wording.
+    let reason = hearth_client::words::reason(Reason::PoolFull);
+    assert_eq!(Vec::from_iter(untyped), [reason]);
+}
+
+#[test]
 fn wrong_advice_is_found() {
     let source = "\"`hearth guest stopp {name}`, `hearth drain {name} \\\n --now`, `hearth volume force {name}`\"";
     let commands = quoted_commands(source);
     assert_eq!(commands[1], "drain {name} --now");
     let mut tool = crate::whole_command_line();
     for command in commands {
-        assert!(refusal(&mut tool, &command).is_some(), "{command}");
+        assert!(refusal(&mut tool, &command, false).is_some(), "{command}");
     }
 }

@@ -8,6 +8,9 @@
 //! and `manual` writes man pages and shell completions. `witness` votes in a cluster, [`lab`] runs boards under
 //! QEMU, and [`drill`] judges how they fail.
 
+#[macro_use(text)]
+extern crate hearth_client;
+
 #[cfg(test)]
 mod advice_tests;
 mod always_waits;

@@ -131,12 +131,12 @@ impl StoredVolume {
 impl Contents {
     /// Reads and checks the list of a backup's or pass' files. A pass that was cut off has none, which is no damage.
     pub fn read(restic: &Restic, backup: &Backup) -> Result<Self> {
-        let dump = |name| restic.run(&["dump", "--no-lock", &backup.id, &format!("/{name}")]);
+        let dump = |name: &str| restic.run(&["dump", "--no-lock", &backup.id, &format!("/{name}")]);
         let bytes = match backup.pass {
             0 => restic.note_damage(dump(CONTENTS_FILE))?,
             _ => dump(PROGRESS_FILE)?,
         };
-        Self::parse(&bytes).map_err(|error| error.map_message(|why| format!("{backup} {why}")))
+        Self::parse(&bytes).map_err(|error| error.map_message(|why| text!("{backup} {why}")))
     }
 
     fn parse(bytes: &[u8]) -> Result<Self> {

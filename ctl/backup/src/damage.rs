@@ -109,7 +109,7 @@ impl Damage {
         let moved = self.files_to_move();
         if self.restic.folder().is_none() && !moved.is_empty() {
             let paths = Vec::from_iter(moved.iter().map(|it| it.display().to_string()));
-            return Err(Code::Unsupported.error(format!(
+            return Err(Code::Unsupported.error(text!(
                 "restic cannot remove the damaged files of {location}. Move {} out of it, and repeat `hearth backup repair`{}",
                 listed(&paths, "and"),
                 match self.must_move_packs {

@@ -19,6 +19,9 @@
 //! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
 //! - `rename` lets a guest's backups follow it to another name, and [`transfer`] carries it to another cluster.
 
+#[macro_use(advice, text)]
+extern crate hearth_client;
+
 mod browse;
 mod catalog;
 mod contents;

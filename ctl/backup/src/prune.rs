@@ -61,7 +61,7 @@ pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<Pru
         .unwrap_or_default()
         .names;
     for (name, former) in renamed.iter().filter(|it| request.forget.contains(it.1)) {
-        plan.steps.push(format!(
+        plan.steps.push(text!(
             "guest {name} was called {former}, so these may be its earlier backups"
         ));
     }
@@ -76,7 +76,7 @@ pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<Pru
 pub fn check_may_prune(client: &mut Client) -> Result<()> {
     match awaits_repair(&client.view()?) {
         false => Ok(()),
-        true => Err(Code::Damaged.error(format!(
+        true => Err(Code::Damaged.error(text!(
             "nothing is pruned while a repository is damaged, since the older backups may be the only sound ones. \
              {REPAIR_ADVICE}. If it has no space for that, `hearth backup prune --force` prunes all the same"
         ))),
@@ -175,7 +175,7 @@ impl Store {
             let pruned = forget(&restic, &ids).and_then(|()| free_space(&restic));
             reserve::fill(&restic);
             pruned.map_err(|error| {
-                error.map_message(|why| why.replace(NO_SPACE_ADVICE, LAST_RESORT))
+                error.map_message(|why| why.replace(&NO_SPACE_ADVICE, LAST_RESORT))
             })?;
         }
         Ok(Pruned {
@@ -188,7 +188,7 @@ impl Store {
     fn expired(&self, catalog: &Catalog, request: &PruneRequest) -> Result<Vec<Backup>> {
         // restic cannot tell which data such a snapshot needs.
         if let Some(warning) = catalog.unreadable_warning() {
-            return Err(Code::Damaged.error(format!(
+            return Err(Code::Damaged.error(text!(
                 "{warning}. {REPAIR_ADVICE}. If it has no space for that, move those files out of the repository's \
                  folder `snapshots`, and repeat this"
             )));
@@ -267,17 +267,17 @@ fn free_space(restic: &Restic) -> Result<()> {
     }
     let command = restic.command_line();
     let way_out = if unreadable.is_empty() {
-        format!("`{command} prune --max-repack-size 0` frees what it can without reading the data")
+        text!("`{command} prune --max-repack-size 0` frees what it can without reading the data")
     } else {
         let describe = |it: &&Backup| format!("{it} in cluster {}", it.cluster);
         let ids = Vec::from_iter(unreadable.iter().map(|it| it.id.as_str()));
-        format!(
+        text!(
             "give up what restic cannot read ({}) with `{command} forget {}`, and run `hearth backup prune --force`",
             listed(&Vec::from_iter(unreadable.iter().map(describe)), "and"),
             ids.join(" ")
         )
     };
-    Err(error.map_message(|why| format!("{why}. If it has no space for that, {way_out}")))
+    Err(error.map_message(|why| text!("{why}. If it has no space for that, {way_out}")))
 }
 
 /// Removes snapshots, and leaves their data to the next pruning.

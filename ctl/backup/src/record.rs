@@ -52,7 +52,7 @@ pub fn damage_before(client: &mut Client, time: u32) {
         submit(client, Operation::RecordBackupDamage { found_at })
     });
     if let Err(why) = recorded {
-        client.note(format!("the damage is not recorded in the cluster: {why}"));
+        client.note(text!("the damage is not recorded in the cluster: {why}"));
     }
 }
 

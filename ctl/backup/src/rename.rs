@@ -92,7 +92,7 @@ fn catalog(store: &Store, name: &str, record: BackupRecord) -> Result<Catalog> {
         return Ok(Catalog::default());
     }
     store.catalog().map_err(|error| {
-        let why = format!(
+        let why = text!(
             "the backups of {name} have to get its new name, and cannot be reached: {error}. Try again when they can; \
              without [backup] in the configuration, they keep the old name"
         );

@@ -6,7 +6,7 @@
 
 use hearth_client::backup_lock::{Exclusive, exclude_others};
 use hearth_client::executor::{self, Effects, Request};
-use hearth_client::{Client, Plan, Planned, Preview, Result};
+use hearth_client::{Client, Plan, Planned, Preview, Result, Text};
 use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,8 @@ pub struct RepairPlan {
     damage: Vec<Damage>,
     /// The IDs of the damaged backups that a new one takes the place of.
     replaced: Vec<String>,
-    steps: Vec<String>,
-    destroys: Vec<String>,
+    steps: Vec<Text>,
+    destroys: Vec<Text>,
 }
 
 /// What a repair has done.
@@ -38,7 +38,7 @@ pub struct Repaired {
     /// The backups that could not be mended, and are removed.
     pub removed: Vec<Backup>,
     /// What is still wrong, a sentence each. The cluster calls its backups good again only if this is empty.
-    pub problems: Vec<String>,
+    pub problems: Vec<Text>,
 }
 
 /// Reads all repositories whole, and plans their repair.
@@ -68,19 +68,19 @@ pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
         destroys: Vec::new(),
     };
     for config in store.repositories()? {
-        client.step(format!("reading all of {}", config.location));
+        client.step(text!("reading all of {}", config.location));
         let Some(damage) = Damage::find(&store.restic(&config.location)?)? else {
-            plan.steps.push(format!("{} is sound", config.location));
+            plan.steps.push(text!("{} is sound", config.location));
             continue;
         };
-        plan.steps.push(damage.describe()?);
+        plan.steps.push(damage.describe()?.into());
         for backup in &damage.backups {
             if is_continued(backup) {
                 plan.replaced.push(backup.id.clone());
                 let condition = ", unless the new backups bring back all that it lacks";
                 plan.destroys.push(store.loss(backup, condition).text);
             } else {
-                plan.destroys.push(format!(
+                plan.destroys.push(text!(
                     "{backup} in cluster {} is damaged, and no new backup takes its place. It stays, but restic \
                      restores what is left of it only before the repair: `{} restore {} --target FOLDER`",
                     backup.cluster,
@@ -134,7 +134,7 @@ impl Request<Scope> for RepairPlan {
             self.back_up_again(client, exclusive)?;
         let problems = failed
             .iter()
-            .map(|(name, why)| format!("the new backup of {name}: {why}"));
+            .map(|(name, why)| text!("the new backup of {name}: {why}"));
         let mut answer = Repaired {
             guests,
             removed: Vec::new(),
@@ -214,22 +214,22 @@ fn renewed_guests(client: &mut Client) -> Result<Vec<(String, RepositoryConfig)>
     Ok(targets)
 }
 
-fn kept_text(client: &Client, damage: &Damage, backup: &Backup) -> String {
+fn kept_text(client: &Client, damage: &Damage, backup: &Backup) -> Text {
     let cluster = &backup.cluster;
     let forget = format!("`{} forget {}`", damage.restic.command_line(), backup.id);
     match cluster == client.outline.cluster.as_str() {
-        true => format!(
+        true => text!(
             "{backup} is damaged, and has no successor. If you do not need what is left of it, remove it with \
              {forget}, and repeat `hearth backup repair`"
         ),
-        false => format!(
+        false => text!(
             "{backup} in cluster {cluster} is damaged. Run `hearth backup repair` there or remove it with \
              {forget}, and then repeat it here"
         ),
     }
 }
 
-fn remaining_damage(damage: &Damage) -> Result<Option<String>> {
+fn remaining_damage(damage: &Damage) -> Result<Option<Text>> {
     let arguments: &[&str] = match damage.is_unread {
         true => &["check", "--read-data"],
         false => &["check"],
@@ -237,10 +237,10 @@ fn remaining_damage(damage: &Damage) -> Result<Option<String>> {
     Ok(is_damaged(damage.restic.run(arguments))?.then(|| {
         let (location, restic) = (&damage.restic.config.location, damage.restic.command_line());
         match damage.is_unread {
-            true => format!(
+            true => text!(
                 "{location} has more damage, which its damaged index had hidden: repeat `hearth backup repair`"
             ),
-            false => format!(
+            false => text!(
                 "{location} still has errors: repeat `hearth backup repair`. If they stay, `{restic} check` names the \
                  snapshots of other programs that have them"
             ),

@@ -103,7 +103,7 @@ impl Repository {
             && !is_known_new
             && let Some(hidden) = all().next_back()
         {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "{name} does not descend from {hidden}, so the schedule does not make it the newest. If this cluster is a \
                  rehearsal, stop it. If it was founded again, run `hearth backup restore {name}`. If {name} is meant \
                  to start afresh, run `hearth backup run {name}` once"
@@ -244,7 +244,7 @@ impl Repository {
             && error.code == Code::Damaged
             && has_parent
         {
-            client.note(format!(
+            client.note(text!(
                 "{error}; trying again without relying on an earlier backup"
             ));
             attempts.read_bytes = 0;

@@ -194,7 +194,7 @@ pub(super) fn back_up(
                 let now = record::now(client);
                 // A cancelled backup counts too, or the schedule would start it again at once.
                 if let Err(why) = record::update(client, &name, |it| it.failed_at = now) {
-                    client.note(format!("the failure is not recorded in the cluster: {why}"));
+                    client.note(text!("the failure is not recorded in the cluster: {why}"));
                 }
                 failed.insert(name, error);
             }
@@ -278,7 +278,7 @@ impl Repositories {
         let is_recorded =
             |client: &mut Client| client.view().is_ok_and(|it| record::awaits_repair(&it));
         if repository.has_seen_damage() && !client.uncancellable(is_recorded) {
-            client.note(format!("{} is damaged. {REPAIR_ADVICE}", config.location));
+            client.note(text!("{} is damaged. {REPAIR_ADVICE}", config.location));
             // If this backup counts, it has been read back.
             record::damage_before(client, started);
         }

@@ -50,9 +50,8 @@ impl AsRef<Path> for Scratch {
 }
 
 pub fn scratch_error(path: &Path, error: std::io::Error) -> Error {
-    Error::file("write to", path, error).map_message(|why| {
-        format!("{why}; HEARTH_SCRATCH names another folder for temporary files")
-    })
+    Error::file("write to", path, error)
+        .map_message(|why| text!("{why}; HEARTH_SCRATCH names another folder for temporary files"))
 }
 
 /// Removes the folders of this user's processes that were killed. What fails here is tried again the next time.

@@ -44,7 +44,7 @@ pub fn wait_until_steady(client: &mut Client, name: &str) -> Result<GuestVolumes
             .steady_owner()
             .and_then(|_| check_not_paused(client, &guest.view, guest.guest));
         if steady.is_err() && !std::mem::replace(&mut has_explained, true) {
-            client.step(format!(
+            client.step(text!(
                 "waiting up to {} s for {name} to run or stop (see `hearth why {name}`)",
                 STEADY_TIMEOUT.as_secs()
             ));
@@ -178,7 +178,7 @@ pub fn delete_others(client: &mut Client, name: &str, keep: Option<u64>) {
         })
     });
     if let Err(why) = deleted {
-        client.note(format!(
+        client.note(text!(
             "{why}; the next backup of {name} deletes the snapshot that may be left"
         ));
     }

@@ -102,7 +102,7 @@ impl Store {
         let catalog = self.catalog()?;
         let warning = catalog.unreadable_warning();
         self.environment
-            .notes(warning.map(|it| format!("{it}. {REPAIR_ADVICE}")));
+            .notes(warning.map(|it| text!("{it}. {REPAIR_ADVICE}")));
         let mut backups = catalog.complete;
         backups.retain(|it| guest.is_none() || it.guest.as_deref() == guest);
         Ok(BackupList { backups })
@@ -238,7 +238,8 @@ pub fn policy_of<'a>(config: &'a BackupConfig, guest: &str) -> Result<&'a Backup
 
 pub fn not_configured() -> Error {
     Code::Configuration.error(
-        "no repository is configured: add [backup] and below it repository = \"/mnt/backups\" to cluster.toml, and \
-         run `hearth backup init`",
+        text!(
+            "no repository is configured: add [backup] and below it repository = \"/mnt/backups\" to cluster.toml, and \
+         run `hearth backup init`"),
     )
 }

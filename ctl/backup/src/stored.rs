@@ -388,7 +388,7 @@ impl ReadAt for SegmentImage {
 }
 
 fn damaged(backup: &Backup, why: impl std::fmt::Display) -> Error {
-    Code::Damaged.error(format!(
+    Code::Damaged.error(text!(
         "{backup} is damaged: {why}. `hearth backup list` shows earlier ones, and {REPAIR_ADVICE}"
     ))
 }

@@ -14,7 +14,7 @@ use hearth_client::submit::{redefine, submit};
 use hearth_client::toolkit::snapshots::{BACKUP_PREFIX, GuestVolumes};
 use hearth_client::toolkit::volumes::{disk, disk_report, hosts, remove_when_released};
 use hearth_client::volumes::{Disk, VolumeInfo, volume_name};
-use hearth_client::{Client, ClusterView, Code, Planned, Preview, Result, impl_plan, why};
+use hearth_client::{Client, ClusterView, Code, Planned, Preview, Result, Text, impl_plan, why};
 use hearth_pack::Size;
 use hearth_pack::backup::TrialPolicy;
 use schemars::JsonSchema;
@@ -76,7 +76,7 @@ pub struct Tried {
     /// How it has ended.
     pub result: TrialResult,
     /// Why. It may quote the guest's console.
-    pub reason: String,
+    pub reason: Text,
 }
 
 impl Executable for TrialRequest {
@@ -219,16 +219,12 @@ fn attempt(
     stored: &Stored,
     policy: &TrialPolicy,
     budget: Option<u64>,
-) -> Result<(TrialResult, String)> {
+) -> Result<(TrialResult, Text)> {
     let trial = match place(client, stored, budget)? {
         Ok(trial) => trial,
         Err(why) => return Ok((TrialResult::Skipped, why.message)),
     };
-    client.step(format!(
-        "restoring {} as {}",
-        stored.describe(),
-        trial.name()
-    ));
+    client.step(text!("restoring {} as {}", stored.describe(), trial.name()));
     // The guest comes first here: it is what tells the next trial which volumes a killed one has left.
     upload(client, stored, trial.name())?;
     let guest = trial.create(client)?;
@@ -241,7 +237,7 @@ fn attempt(
         return Ok((TrialResult::Skipped, why.into()));
     }
     want(client, trial.name(), Wanted::Running)?;
-    client.step(format!("booting {}", trial.name()));
+    client.step(text!("booting {}", trial.name()));
     let outcome = watch(client, guest, trial.name(), policy);
     if !matches!(outcome, Ok((TrialResult::Passed, _))) && has_lost_volume(client, guest)? {
         return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
@@ -324,14 +320,14 @@ fn place(client: &mut Client, stored: &Stored, budget: Option<u64>) -> Result<Re
         match limited.and_then(|()| place_on(client, blueprint, (board, is_thin), boards.clone())) {
             Ok(trial) => return Ok(Ok(trial)),
             Err(why) if is_thin => {
-                obstacles.push(format!("{}: {why}", boards.view.board_name(board)))
+                obstacles.push(text!("{}: {why}", boards.view.board_name(board)))
             }
             Err(_) => {}
         }
     }
-    Ok(Err(Code::NoSpace.error(format!(
+    Ok(Err(Code::NoSpace.error(text!(
         "no board can spare what it needs ({})",
-        obstacles.join("; ")
+        Text::join(obstacles, "; ")
     ))))
 }
 
@@ -386,14 +382,14 @@ fn watch(
     guest: GuestId,
     name: &str,
     policy: &TrialPolicy,
-) -> Result<(TrialResult, String)> {
+) -> Result<(TrialResult, Text)> {
     let (deadline, line) = (client.deadline(policy.timeout), &policy.line);
     if !wait_running(client, guest, Some(policy.timeout))? {
         let explanation = why::explain(&client.view()?, guest);
         let why = explanation.map(|it| it.in_short()).unwrap_or_default();
-        return Ok((TrialResult::Failed, format!("it did not start: {why}")));
+        return Ok((TrialResult::Failed, text!("it did not start: {why}")));
     }
-    client.step(format!(
+    client.step(text!(
         "waiting for the agent of {name}, or for {line:?} on its console (`trial_line`)"
     ));
     let (mut console, mut tail) = (Console::open(client, name)?, Vec::new());
@@ -402,7 +398,7 @@ fn watch(
     while !deadline.has_passed() && !client.pause(console.poll_delay()) {
         tail.extend(console.poll(client)?.output);
         if tail.windows(line.len()).any(|it| it == line.as_bytes()) {
-            return Ok((TrialResult::Passed, format!("its console showed {line:?}")));
+            return Ok((TrialResult::Passed, text!("its console showed {line:?}")));
         }
         tail.drain(..tail.len().saturating_sub(CONSOLE_TAIL_BYTES));
         if ask_agent.has_passed() {
@@ -421,7 +417,7 @@ fn watch(
         .lines()
         .rfind(|it| !it.trim().is_empty())
         .unwrap_or_default();
-    let reason = format!(
+    let reason = text!(
         "within {} s no agent answered, and its console did not show {line:?}; its last line was {:?}. If it is up by \
          then, set `trial_line`; `trial = \"never\"` ends the trials",
         policy.timeout.as_secs(),
@@ -441,7 +437,7 @@ pub fn remove_trials(client: &mut Client) {
                 && let Err(why) = remove_trial(client, &view, guest)
             {
                 let name = view.guest_name(guest);
-                client.note(format!(
+                client.note(text!(
                     "{why}; the next backup or trial removes what is left of {name}"
                 ));
             }

@@ -316,7 +316,7 @@ impl Upload<'_> {
         };
         let read = Stored::open(self.restic.without_cache(), backup, Vec::new());
         read.and_then(|it| it.read_until(must_stop)).map_err(|error| match error.code {
-            Code::Damaged => Code::DiskFailed.error(format!(
+            Code::Damaged => Code::DiskFailed.error(text!(
                 "the new backup does not count, since it would share data that {} has lost. {REPAIR_ADVICE}",
                 self.restic.config.location
             )),

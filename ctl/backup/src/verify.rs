@@ -1,7 +1,7 @@
 //! Checks that a repository is sound, and that its backups hold what was read from the boards.
 
 use hearth_client::executor::{Effects, Request};
-use hearth_client::{Client, Code, Result, impl_plan};
+use hearth_client::{Client, Code, Result, Text, impl_plan};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ pub struct Verified {
     /// The backups that were read whole and match their digests.
     pub sound: Vec<Backup>,
     /// What is wrong, a sentence each.
-    pub problems: Vec<String>,
+    pub problems: Vec<Text>,
 }
 
 impl Store {
@@ -45,7 +45,7 @@ impl Store {
         let mut answer = Verified::default();
         let mut is_sound = |what: &str, result: Result<()>| match result {
             Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {
-                answer.problems.push(format!("{what}: {error}"));
+                answer.problems.push(text!("{what}: {error}"));
                 Ok(false)
             }
             result => result.map(|()| true),

@@ -245,15 +245,15 @@ impl VolumeReader {
             match job(client, &download) {
                 Err(error) if error.code == Code::Cancelled => return Err(error),
                 Err(error) if left > 0 => {
-                    client.note(format!("{error}; reading another copy of {name}"))
+                    client.note(text!("{error}; reading another copy of {name}"))
                 }
                 Err(error) if error.code == Code::DiskFailed => {
-                    return Err(Code::DiskFailed.error(format!(
+                    return Err(Code::DiskFailed.error(text!(
                         "no copy of {name} can be read whole ({error}): `hearth status` says what to do"
                     )));
                 }
                 Err(error) if error.code == Code::NotFound => {
-                    return Err(Code::NoSpace.error(format!(
+                    return Err(Code::NoSpace.error(text!(
                         "the backup's snapshot of {name} is gone ({error}). A full pool deletes it before a guest \
                          has to wait: `hearth status` says how to free space"
                     )));

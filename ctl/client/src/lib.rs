@@ -44,7 +44,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Advice`], [`Environment`] |
+//! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Text`], [`Advice`], [`Environment`] |
 //! | `cluster`: talking to boards | [`connection`], [`key_guard`], [`submit`], [`wait`], [`words`] |
 //! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`], [`executor`] |
 //! | `operations` on boards | [`boards`], [`power`], [`events`], [`lock`] |
@@ -61,9 +61,10 @@
 //!
 //! Backups are the crate `hearth-backup`, which builds its workflows from the [`toolkit`].
 
-// The integration tests share `fake`, so it calls this crate by its name.
-#[cfg(test)]
+// The macros, and the `fake` that the integration tests share, call this crate by its name.
 extern crate self as hearth_client;
+#[macro_use]
+extern crate hearth_client_macros;
 
 mod base;
 mod cluster;
@@ -84,6 +85,7 @@ pub use base::environment::{CancelToken, Environment};
 pub use base::error::{Code, ConfigProblem, Error, Result, WithCode};
 pub use base::ids;
 pub use base::progress::{Meter, Progress, ProgressSink};
+pub use base::text::{self, Phrase, Text};
 pub use base::transport;
 pub use base::trouble::{CauseId, SubjectId, Trouble};
 pub use cluster::connection;
@@ -93,6 +95,7 @@ pub use cluster::submit;
 pub use cluster::wait;
 pub use cluster::wait::{Wait, Waited};
 pub use cluster::words;
+pub use hearth_client_macros::{advice, text};
 pub use operations::backup_schedule;
 pub use operations::boards;
 pub use operations::events;

@@ -40,10 +40,12 @@ impl<T: fmt::Display + Serialize> From<T> for Answer {
 impl Answer {
     /// An answer with this text for people, and this value for programs.
     pub fn new(text: String, value: &impl Serialize) -> Self {
-        Self {
-            text,
-            json: serde_json::to_value(value),
-        }
+        Self::with_json(text, serde_json::to_value(value))
+    }
+
+    /// The same for a value that has been serialised.
+    pub fn with_json(text: String, json: Result<Value, serde_json::Error>) -> Self {
+        Self { text, json }
     }
 
     /// The answer as one JSON object whose `ok` is false.

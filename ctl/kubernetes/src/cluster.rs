@@ -111,8 +111,10 @@ pub struct Remarks {
 impl Remarks {
     fn add(&mut self, event: Progress) {
         match event {
-            Progress::Note { text } if self.notes.len() < MAX_NOTES => self.notes.push(text),
-            Progress::Step { text } | Progress::Waiting { text } => self.progress = Some(text),
+            Progress::Note { text } if self.notes.len() < MAX_NOTES => self.notes.push(text.into()),
+            Progress::Step { text } | Progress::Waiting { text } => {
+                self.progress = Some(text.into())
+            }
             Progress::Status { label, text } => self.progress = Some(format!("{label}: {text}")),
             Progress::Transfer { label, percent, .. } => {
                 self.progress = Some(format!("{label}: {percent} %"));

@@ -162,7 +162,7 @@ impl Relay {
     fn run(mut self) {
         let (mut last_error, mut used_at) = (None, Instant::now());
         loop {
-            let error = self.step().err().map(|it| it.message);
+            let error = self.step().err().map(|it| it.to_string());
             if error.is_some() {
                 self.session = None;
                 std::thread::sleep(IDLE_PAUSE);

@@ -1,7 +1,7 @@
 //! Errors as the API reports them: an HTTP status, and the same JSON as the commands print.
 
 use axum::http::StatusCode;
-use hearth_client::{Code, ConfigProblem, Error};
+use hearth_client::{Advice, Code, ConfigProblem, Error, Text};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,9 @@ pub struct ApiError {
     pub code: String,
     /// What went wrong, and usually what to do about it.
     pub trouble: String,
+    /// The commands that `trouble` advises.
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    pub advice: Box<[Advice]>,
     /// The mistakes in a configuration, if they are the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ConfigProblem>,
@@ -29,10 +32,12 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    pub fn new(status: StatusCode, code: &str, trouble: impl Into<String>) -> Self {
+    pub fn new(status: StatusCode, code: &str, trouble: impl Into<Text>) -> Self {
+        let (trouble, advice) = trouble.into().into_parts();
         Self {
             code: code.into(),
-            trouble: trouble.into(),
+            trouble,
+            advice: advice.into(),
             problems: Vec::new(),
             task: None,
             status: status.as_u16(),
@@ -40,36 +45,36 @@ impl ApiError {
         }
     }
 
-    pub fn invalid(trouble: impl Into<String>) -> Self {
+    pub fn invalid(trouble: impl Into<Text>) -> Self {
         Code::InvalidRequest.error(trouble).into()
     }
 
-    pub fn not_found(trouble: impl Into<String>) -> Self {
+    pub fn not_found(trouble: impl Into<Text>) -> Self {
         Code::NotFound.error(trouble).into()
     }
 
-    pub fn unauthorized(trouble: impl Into<String>) -> Self {
+    pub fn unauthorized(trouble: impl Into<Text>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "unauthorized", trouble)
     }
 
-    pub fn forbidden(trouble: impl Into<String>) -> Self {
+    pub fn forbidden(trouble: impl Into<Text>) -> Self {
         Code::Forbidden.error(trouble).into()
     }
 
-    pub fn too_large(trouble: impl Into<String>) -> Self {
+    pub fn too_large(trouble: impl Into<Text>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", trouble)
     }
 
-    pub fn too_many(trouble: impl Into<String>) -> Self {
+    pub fn too_many(trouble: impl Into<Text>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", trouble)
     }
 
-    pub fn too_slow(trouble: impl Into<String>) -> Self {
+    pub fn too_slow(trouble: impl Into<Text>) -> Self {
         Self::new(StatusCode::REQUEST_TIMEOUT, Code::Timeout.as_str(), trouble)
     }
 
     /// A failure of the server itself, such as of its disk.
-    pub fn internal(trouble: impl Into<String>) -> Self {
+    pub fn internal(trouble: impl Into<Text>) -> Self {
         Code::Failed.error(trouble).into()
     }
 }
@@ -96,7 +101,7 @@ impl From<Error> for ApiError {
             Code::DiskFailed | Code::Failed | Code::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self {
-            scoped_trouble: error.message_without_listing().map(Into::into),
+            scoped_trouble: error.message_without_listing().map(|it| it.as_str().into()),
             problems: error.problems,
             ..Self::new(status, error.code.as_str(), error.message)
         }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use data_encoding::HEXLOWER;
-use hearth_client::{Code, Environment, Error, Result};
+use hearth_client::{Code, Environment, Error, Result, Text};
 use hearth_common::private;
 use hearth_pack::Size;
 use rusqlite::params;
@@ -293,6 +293,11 @@ impl ImageStore {
         let project = self.folder.ancestors().nth(2).unwrap_or(Path::new(""));
         let relative = self.folder.strip_prefix(project).unwrap_or(&self.folder);
         shorten_paths(&shorten_paths(text, &self.folder), relative)
+    }
+
+    /// The same for a text and its advice.
+    pub fn without_paths(&self, text: &Text) -> Text {
+        text.rewritten(|it| self.hide_paths(it))
     }
 }
 

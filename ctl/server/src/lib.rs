@@ -18,6 +18,9 @@
 //! | `hearth metrics --listen`, which needs none of the above | `exporter` |
 #![forbid(unsafe_code)]
 
+#[macro_use(text)]
+extern crate hearth_client;
+
 mod access;
 mod api;
 mod app;

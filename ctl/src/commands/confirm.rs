@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 
-use hearth_client::{Code, Preview, Result};
+use hearth_client::{Code, Preview, Result, Text};
 
 /// A request for confirmation.
 #[derive(Clone, Copy)]
@@ -15,7 +15,7 @@ pub struct Prompt {
 }
 
 /// A preview's steps, and then what it destroys.
-pub fn lines(preview: Preview) -> Vec<String> {
+pub fn lines(preview: Preview) -> Vec<Text> {
     [preview.steps, preview.destroys].concat()
 }
 

@@ -260,8 +260,9 @@ impl Arguments {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         if !self.disks.is_empty() && !self.ephemeral {
             return Err(Code::InvalidRequest.error(
-                "a --disk would lose its writes at every start. Add --ephemeral to accept that. To keep them, leave \
-                 it out, and run `hearth guest disk add GUEST --image FILE` afterwards",
+                text!(
+                    "a --disk would lose its writes at every start. Add --ephemeral to accept that. To keep them, \
+                     leave it out, and run `hearth guest disk add GUEST --image FILE` afterwards"),
             ));
         }
         let mut text = format!("[[guest]]\n{}", self.policy.given().to_toml());
@@ -328,7 +329,7 @@ fn run_from_container(
         let health = wait_healthy(client, name, wait.timeout().unwrap_or(Duration::MAX));
         (created.complete, created.explanation) = (Some(health.is_ok()), None);
         if let Err(why) = health {
-            created.done += &format!(
+            created.done += text!(
                 ", but is not healthy: {why}\nThe cluster keeps trying. `hearth guest set` with --restart changes its \
                  settings, and `hearth guest stop {name}` stops it"
             );

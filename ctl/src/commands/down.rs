@@ -52,7 +52,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         match shut_down(&arguments.target, &name)? {
             Readiness::NothingToLose => {}
             Readiness::ShutDown(unclean) => ended.unclean = unclean,
-            Readiness::NotShutDown(why) => ended.plugs_pulled = Some(why),
+            Readiness::NotShutDown(why) => ended.plugs_pulled = Some(why.into()),
             Readiness::Cancelled => return Ok(interrupted(&name)),
         }
     }
@@ -68,7 +68,9 @@ fn lab_name(target: &Target) -> Result<String> {
             .code(Code::InvalidRequest)?,
     };
     named.ok_or_else(|| {
-        Code::NotFound.error("no lab with these boards is up; `hearth lab list` shows all")
+        Code::NotFound.error(text!(
+            "no lab with these boards is up; `hearth lab list` shows all"
+        ))
     })
 }
 

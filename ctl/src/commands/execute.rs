@@ -1,7 +1,6 @@
 //! Runs the client library's plans from the command line.
 
 use hearth_client::{Cancellable, Client, Plan, Preview, Result, Wait};
-use hearth_common::report::Answer;
 use serde::Serialize;
 
 use super::confirm::{Prompt, confirmed};
@@ -53,7 +52,7 @@ pub fn dry_run(plan: Preview) -> Output {
         plan: Preview,
     }
     let done = UNCHANGED;
-    Answer::new(done.to_owned(), &DryRun { done, plan }).into()
+    Output::worded(done.to_owned(), &DryRun { done, plan })
 }
 
 /// The output of an operation that ends with exit code 1 when it is cancelled.

@@ -35,7 +35,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         return Output::document(&inventory);
     };
     Output::document(inventory.meta.hostvars.get(name).ok_or_else(|| {
-        Code::NotFound.error(format!(
+        Code::NotFound.error(text!(
             "there is no guest {name}: `hearth guest list` shows the guests"
         ))
     })?)

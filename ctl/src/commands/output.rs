@@ -3,7 +3,8 @@
 use std::io::{Write as _, stdout};
 use std::process::ExitCode;
 
-use hearth_client::{Code, Done, Error, Result};
+use hearth_client::text::json_with_advice;
+use hearth_client::{Code, Done, Error, Result, Text};
 use hearth_common::report::{self, Answer, Failure};
 use serde::Serialize;
 
@@ -29,7 +30,12 @@ impl From<Answer> for Output {
 impl Output {
     /// A successful answer.
     pub fn of(answer: &(impl Render + Serialize)) -> Self {
-        Answer::new(render::text(answer), answer).into()
+        Self::worded(render::text(answer), answer)
+    }
+
+    /// A successful answer with this text for people.
+    pub fn worded(text: String, answer: &impl Serialize) -> Self {
+        Answer::with_json(text, json_with_advice(answer)).into()
     }
 
     /// A successful answer that formats itself.
@@ -50,7 +56,7 @@ impl Output {
     }
 
     /// A successful answer that is only a sentence.
-    pub fn message(text: impl Into<String>) -> Self {
+    pub fn message(text: impl Into<Text>) -> Self {
         Self::of(&Done::new(text))
     }
 

@@ -42,7 +42,7 @@ pub fn choose(given: Option<&Path>, variable: Option<PathBuf>, folder: &Path) ->
     let mut names = entries.filter_map(|entry| Some(entry.ok()?.file_name()));
     match names.find(|name| !name.as_encoded_bytes().starts_with(b".")) {
         None => Ok(Choice::First),
-        Some(_) => Err(Code::NotFound.error(format!(
+        Some(_) => Err(Code::NotFound.error(text!(
             "there is no {CONFIGURATION} in this folder: `hearth up FILE` starts what \
              FILE describes. To begin, go to an empty folder: mkdir first && cd first && \
              hearth up"

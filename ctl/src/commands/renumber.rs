@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use hearth_client::renumber::{RenumberRequest, plan_renumber, renumber_guests, renumber_services};
 use hearth_client::startup::plan_catch_up;
 use hearth_client::upgrade::{UpgradeRequest, plan_upgrade};
-use hearth_client::{Client, Code, LossKind, Preview, Result};
+use hearth_client::{Client, Code, LossKind, Preview, Result, Text};
 use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{Prompt, confirmed, lines, show};
@@ -92,12 +92,12 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         run_plan(client, plan)?;
         let mut left = follow_file(client, &host, &request, arguments.yes).map_err(|error| {
             let (to, from) = (&request.to, request.from.as_deref().unwrap_or_default());
-            error.map_message(|why| format!("{why}. `hearth renumber {to} --from {from}` continues from here"))
+            error.map_message(|why| text!("{why}. `hearth renumber {to} --from {from}` continues from here"))
         })?;
         let forwards = "the lab's forwarded ports follow after `hearth down` and `hearth up`";
         left.extend(host.lab.as_ref().map(|_| forwards.into()));
-        let done = [format!("the cluster is in {}", request.to)].into_iter().chain(left);
-        Ok(Output::message(Vec::from_iter(done).join("\n")))
+        let done = [text!("the cluster is in {}", request.to)].into_iter().chain(left);
+        Ok(Output::message(Text::join(done, "\n")))
     })
 }
 
@@ -107,12 +107,12 @@ fn follow_file(
     host: &BootFiles,
     request: &RenumberRequest,
     yes: bool,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     cancel_on_interrupt()?;
     let upgraded = plan_upgrade(client, &UpgradeRequest::default(), host)?.execute(client, host)?;
     if !upgraded.complete {
         let why = [upgraded.done].into_iter().chain(upgraded.next);
-        return Err(Code::Failed.error(Vec::from_iter(why).join(". ")));
+        return Err(Code::Failed.error(Text::join(why, ". ")));
     }
     client.reconnect()?;
     let for_services = renumber_services(client, request)?;

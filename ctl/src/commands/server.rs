@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use hearth_client::in_cluster::SignIn;
 use hearth_client::server_guest::{self, InstallRequest, Installed, ServerStatus};
-use hearth_client::{Client, Plan as _, Result};
+use hearth_client::{Client, Plan as _, Result, Text};
 use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{lines, show};
@@ -176,6 +176,6 @@ impl Render for ServerStatus {
     }
 }
 
-fn render_advice(advice: &[String], f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn render_advice(advice: &[Text], f: &mut fmt::Formatter<'_>) -> fmt::Result {
     advice.iter().try_for_each(|it| write!(f, "\nnote: {it}"))
 }

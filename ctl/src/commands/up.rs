@@ -58,7 +58,7 @@ pub struct Up {
 pub fn up(arguments: &Up) -> Result<Output> {
     let path = configuration(arguments)?;
     let cluster = lab::cluster_of(&path)?.ok_or_else(|| {
-        Code::InvalidRequest.error(format!(
+        Code::InvalidRequest.error(text!(
             "{} describes no cluster; `hearth lab up` starts other labs",
             path.display()
         ))
@@ -204,7 +204,7 @@ fn catch_up(client: &mut Client, wait: Wait, yes: bool) -> Result<Waited> {
     }
     let unapplied = |error: Error| {
         error.map_message(|why| {
-            format!("the lab is up, but the changes to its file are not applied: {why}")
+            text!("the lab is up, but the changes to its file are not applied: {why}")
         })
     };
     let plan = startup::plan_catch_up(client, &record.guests()).map_err(unapplied)?;

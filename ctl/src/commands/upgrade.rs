@@ -144,7 +144,7 @@ fn conclude(
         && let Err(why) = update_server(client, arguments, &mut report)
     {
         has_failed = true;
-        report.next.push(format!("{SERVER_IS_LEFT}: {why}"));
+        report.next.push(text!("{SERVER_IS_LEFT}: {why}"));
     }
     Ok(Output::of(&report).failed_if(has_failed))
 }
@@ -160,7 +160,7 @@ fn update_server(client: &mut Client, arguments: &Arguments, report: &mut Upgrad
                 report.done += &format!("\n{}", run_plan(client, plan)?.done);
             }
         }
-        Err(why) => report.next.push(format!("{SERVER_IS_LEFT}: {why}")),
+        Err(why) => report.next.push(text!("{SERVER_IS_LEFT}: {why}")),
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{Write as _, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hearth_client::{Environment, Progress, ProgressSink};
+use hearth_client::{Environment, Progress, ProgressSink, Text};
 use hearth_common::progress::{Bar, Line};
 
 /// The lines that are redrawn in place, by their activity's label. Dropping one erases it.
@@ -17,7 +17,7 @@ struct Activities {
 impl Activities {
     fn draw(&mut self, event: Progress) {
         // A closed standard error must not stop the operation.
-        let print = |prefix: &str, text: String| drop(writeln!(stderr(), "{prefix}{text}"));
+        let print = |prefix: &str, text: Text| drop(writeln!(stderr(), "{prefix}{text}"));
         match event {
             Progress::Step { text } => print("", text),
             Progress::Note { text } => print("note: ", text),

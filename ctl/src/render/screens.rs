@@ -8,7 +8,7 @@ use hearth_client::events::EventList;
 use hearth_client::status::{ClusterStatus, GuestList};
 use hearth_client::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 use hearth_client::volumes::VolumeList;
-use hearth_client::{ActionId, Advice, why};
+use hearth_client::{advice, why};
 use serde_json::json;
 
 use super::time::LocalTime;
@@ -97,7 +97,7 @@ fn a_healthy_cluster() {
     assert_screen("why-running", &why::explain(&scene.0, WEB).unwrap());
     let stopped = why::explain(&scene.0, scene.0.guest_named("mail").unwrap()).unwrap();
     assert_screen("why-stopped", &stopped);
-    assert_eq!(stopped.advice, [Advice::new(ActionId::Start, Some("mail"))]);
+    assert_eq!(stopped.advice, [advice!("hearth guest start {}", "mail")]);
 }
 
 #[test]
@@ -128,11 +128,8 @@ fn a_cluster_under_maintenance() {
     (scene.board(GAMMA).drained, scene.board(ALPHA).disarmed) = (true, true);
     let status = status(&scene);
     assert_screen("status-maintenance", &status);
-    let advice = [(ActionId::Arm, "alpha"), (ActionId::Undrain, "gamma")];
-    assert_eq!(
-        status.advice,
-        advice.map(|it| Advice::new(it.0, Some(it.1)))
-    );
+    let commands = Vec::from_iter(status.advice.iter().map(|it| &it.command));
+    assert_eq!(commands, ["hearth arm alpha", "hearth undrain gamma"]);
 }
 
 #[test]

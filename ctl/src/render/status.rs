@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use cluster_proto::ids::Epoch;
+use hearth_client::Text;
 use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
 use hearth_client::ids::{FormatId, ManagerId, TroubleId};
@@ -207,7 +208,7 @@ fn write_guests(
     f: &mut fmt::Formatter<'_>,
     guests: &[GuestStatus],
     omitted: [&str; 2],
-    above: &[String],
+    above: &[Text],
 ) -> fmt::Result {
     if guests.is_empty() {
         return writeln!(f, "no guests");
@@ -219,7 +220,7 @@ fn write_guests(
     for guest in guests {
         let mut note = guest.note();
         let line = format!("guest {}: {note}", guest.name);
-        if note.len() > MAX_NOTE_WIDTH && above.contains(&line) {
+        if note.len() > MAX_NOTE_WIDTH && above.iter().any(|it| *it == line) {
             note = "see above".into();
         } else if note.len() > MAX_NOTE_WIDTH {
             note = "see below".into();

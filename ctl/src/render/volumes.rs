@@ -170,7 +170,7 @@ impl Render for Difference {
 
 impl Render for CheckReport {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_lines(f, "", &self.scrubs)?;
+        write_lines(f, "", self.scrubs.iter().map(|it| it.text()))?;
         if self.board.is_empty() {
             return Ok(());
         }

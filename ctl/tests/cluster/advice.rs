@@ -1,9 +1,10 @@
 //! Provokes each trouble with storage and backups, and does what `hearth status` says until all is well.
 
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::fs;
 use std::time::{Duration, Instant};
 
+use cluster_proto::state::types::Operation;
 use serde_json::Value;
 use test_boards::{Boards, FakeDisk};
 
@@ -40,6 +41,10 @@ schedule = 'manual'
 /// What each guest has written to its first block.
 const ROWS: &str = "rows of the database";
 const MAIL: &str = "mail of the file server";
+
+fn complaints(status: &Value) -> String {
+    format!("{} {}", status["troubles"], status["notes"])
+}
 
 struct Site(RealBoards);
 
@@ -100,12 +105,11 @@ impl Site {
         }
     }
 
-    /// The troubles and notes of the status, after the boards have had some time. `None` if there is no trouble.
-    fn complaints(&self) -> Option<String> {
+    /// The status, after the boards have had some time.
+    fn status(&self) -> Value {
         self.boards(|it| it.sleep(Duration::from_secs(3)));
         let output = self.0.command(&["status", "--json"]).output().unwrap();
-        let status: Value = serde_json::from_slice(&output.stdout).unwrap();
-        (status["well"] != true).then(|| format!("{} {}", status["troubles"], status["notes"]))
+        serde_json::from_slice(&output.stdout).unwrap()
     }
 
     /// Repeats `lacks` until it has nothing to complain about.
@@ -119,17 +123,21 @@ impl Site {
 
     #[track_caller]
     fn wait_until_well(&self) {
-        self.wait(|| self.complaints());
+        self.wait(|| {
+            Some(self.status())
+                .filter(|it| it["well"] != true)
+                .map(|it| complaints(&it))
+        });
     }
 
     /// Waits until the status advises this command, and runs it.
     #[track_caller]
     fn follow(&self, command: &str, code: i32) {
         self.wait(|| {
-            let complaints = self.complaints().unwrap_or_default();
-            let advised = BTreeSet::from_iter(complaints.split('`').skip(1).step_by(2));
-            let is_advised = advised.contains(format!("hearth {command}").as_str());
-            (!is_advised).then(|| format!("`{command}` is not advised: {complaints}"))
+            let (status, line) = (self.status(), format!("hearth {command}"));
+            let mut advice = status["advice"].as_array().unwrap().iter();
+            let is_advised = status["well"] != true && advice.any(|it| it["command"] == line);
+            (!is_advised).then(|| format!("`{command}` is not advised: {}", complaints(&status)))
         });
         self.run(command, code);
     }
@@ -261,4 +269,101 @@ fn a_damaged_repository_is_pruned_only_by_force() {
     site.run("backup prune --forget files --force", 0);
     let left = site.run("backup list", 0);
     assert!(left.contains("db") && !left.contains("files"), "{left}");
+}
+
+/// Gives `db` a pending disk with the volume of a deleted guest, and then beta a card with an older copy of that.
+fn revive_old_copy(is_deleted_first: bool) -> Site {
+    const LOGGER: &str = "[[guest]]\nname = 'logger'\nmemory = 8\nkernel = 'disks'\nallowed = ['alpha', 'beta']\n\
+                          nic = [{}]\ndisk = [{ volume = 'logs', size = 1, copies = 2 }]\n[backup]";
+    thread_local! {
+        static OLD_CARD: Cell<Option<FakeDisk>> = const { Cell::new(None) };
+    }
+    let site = Site::start();
+    site.edit("[backup]", LOGGER);
+    site.run("apply", 0);
+    site.wait_until_well();
+    site.boards(|it| {
+        it.write("logger", 0, b"monday");
+        OLD_CARD.set(Some(it.disk(BETA).image()));
+        it.write("logger", 0, b"tuesday");
+    });
+    site.edit(LOGGER, "[backup]");
+    if is_deleted_first {
+        site.run("apply", 0);
+    }
+    site.edit(
+        "copies = 2 }]",
+        "copies = 2 }, { volume = 'logs', size = 1, copies = 2 }]",
+    );
+    // The guest has to run on alpha, so that the change stays pending while beta restarts.
+    site.hearth("migrate db --to alpha");
+    site.run("apply", 0);
+    site.boards(|it| {
+        assert_eq!(it.owner("db"), Some(ALPHA));
+        it.replace_disk(BETA, OLD_CARD.take().unwrap());
+        it.turn_on(BETA);
+        it.sleep(Duration::from_secs(10));
+    });
+    site
+}
+
+#[test]
+fn an_old_copy_of_a_kept_volume_that_a_guest_is_to_get_is_foreign() {
+    let site = revive_old_copy(true);
+    let refusal = site.run("apply --restart", 3);
+    assert!(
+        refusal.contains("beta has a foreign volume logs"),
+        "{refusal}"
+    );
+    site.run("volume remove logs --board beta", 0);
+    site.run("apply --restart", 0);
+    site.ends_well();
+    site.boards(|it| {
+        for board in [ALPHA, BETA] {
+            assert!(it.read(board, "logs", 512).unwrap().starts_with(b"tuesday"));
+        }
+    });
+}
+
+#[test]
+fn an_old_copy_of_a_volume_that_passes_to_a_guest_is_never_taken_unasked() {
+    let site = revive_old_copy(false);
+    site.run("migrate db --to beta", 0);
+    let waits = site.run("guest restart db --force --timeout 5", 1);
+    assert!(
+        waits.contains("`hearth volume force db --board BOARD`"),
+        "{waits}"
+    );
+    site.run("volume force db --board alpha", 0);
+    site.wait(|| {
+        let is_resynced = site
+            .0
+            .boards
+            .with(|it| it.read(BETA, "logs", 512).unwrap().starts_with(b"tuesday"));
+        (!is_resynced).then(|| "beta keeps its old copy".into())
+    });
+}
+
+#[test]
+fn a_growth_that_waits_for_space_is_shown() {
+    let site = Site::start();
+    site.boards(|it| {
+        it.fill(GAMMA, 4);
+        let store = it.state(|state| state.all_volumes().find(|it| it.name == "store").cloned());
+        let (guest, volume) = store.map(|it| (it.guest, it.id)).unwrap();
+        it.submit(Operation::GrowVolume {
+            guest,
+            volume,
+            mib: 32,
+        });
+    });
+    let is_shown = || {
+        site.status()["notes"]
+            .to_string()
+            .contains("store has yet to grow to 32 MiB on gamma")
+    };
+    assert!(is_shown());
+    site.run("volume remove ballast --board gamma", 0);
+    site.wait(|| is_shown().then(|| "the volume does not grow".into()));
+    site.ends_well();
 }

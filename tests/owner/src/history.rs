@@ -163,6 +163,9 @@ impl History {
             }
             Ok(()) => owner.is_settled = false,
         }
+        if let Some(sentence) = owner.terminal.untyped.take() {
+            return Rule::AdviceIsTyped.broken(sentence);
+        }
         let after = Facts::read();
         for guest in before
             .guests

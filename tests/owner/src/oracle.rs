@@ -37,7 +37,9 @@ pub enum Rule {
     HiccupsOnlyPause,
     RequestsKeepTheirWord,
     PossibleRequestsWork,
+    AdviceIsTyped,
     AdviceLeadsSomewhere,
+    AdviceKeepsTheBestCopy,
     NothingIsLeftBehind,
     NothingPanics,
 }
@@ -147,6 +149,40 @@ impl Oracle {
             let both = &self.accepted(volume) | stamps;
             self.contents.insert(volume.clone(), both);
         }
+    }
+
+    /// A guest's volumes may also have what any of these boards has of them now.
+    pub fn allow_what_boards_have(&mut self, guest: &Guest, boards: &[usize]) {
+        for volume in &guest.volumes {
+            let stamps = boards.iter().filter_map(|it| stamp_on(*it, &volume.name));
+            self.allow(&[(volume.name.clone(), stamps.collect())].into());
+        }
+    }
+
+    /// The present contents of those of a guest's volumes that some running board has.
+    pub fn contents_on_disks(&self, guest: &Guest, facts: &Facts) -> Contents {
+        let mut contents = self.contents_of(guest);
+        contents.retain(|name, _| !self.holders_of(facts, name).is_empty());
+        contents
+    }
+
+    /// Whether some running board has each of these contents, in the volume or in one of its snapshots.
+    pub fn are_in_pools(&self, contents: &Contents, facts: &Facts) -> bool {
+        let boards = Vec::from_iter(
+            facts
+                .boards
+                .iter()
+                .filter(|it| rack::with(|rack| rack.boards.is_on(**it))),
+        );
+        contents.iter().all(|(volume, stamps)| {
+            boards.iter().any(|&&board| {
+                let datasets = rack::with(|it| it.boards.datasets(board));
+                let mut own = datasets
+                    .iter()
+                    .filter(|it| it.split('@').next() == Some(volume));
+                own.any(|it| stamp_on(board, it).is_some_and(|stamp| stamps.contains(&stamp)))
+            })
+        })
     }
 
     /// Whether a board's disk has the present contents of all volumes of a guest.

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use hearth_client::ids::TroubleId;
+use hearth_client::{Advice, Trouble};
+use test_boards::FakeDisk;
+
 use crate::converted;
 use crate::coverage::{Pairs, State};
 use crate::facts::{Facts, Guest, Mac};
@@ -11,14 +15,13 @@ use crate::folder::{self, Folder};
 use crate::oracle::{Contents, Oracle, Rule, Violation};
 use crate::rack::{self, BOARD_NAMES, Mishap, Rack};
 use crate::terminal::{Refusal, Terminal, list, run_parsed};
-use test_boards::FakeDisk;
 
 /// How long a cluster without a fault may take to get well, with the help of its own advice.
 const RECOVERY: Duration = Duration::from_secs(150);
 /// The owner turns to the advice after each such period of trouble.
 const ADVICE_INTERVAL: Duration = Duration::from_secs(40);
-/// How many different refusals of one request the owner follows.
-const MAX_ADVICE_ROUNDS: usize = 4;
+/// How many different refusals of one request the owner follows, or troubles in a row.
+pub const MAX_ADVICE_ROUNDS: usize = 4;
 /// How long the cluster gets to react while a board is off or a pool is full.
 const REACTION: Duration = Duration::from_secs(6);
 /// How long a guest that should make progress may take for one request.
@@ -109,6 +112,8 @@ pub struct Owner {
     pub kept: BTreeMap<(Mac, String), Contents>,
     /// The name of a guest that was deleted, which the next new guest takes, and whether its volume was kept.
     pub freed_name: Option<(String, bool)>,
+    /// The boards that were drained on advice, until the request for which that was has ended.
+    pub drained: Vec<String>,
     /// How often each guest that has no reason to reboot has booted.
     boots: BTreeMap<Mac, u32>,
     names_used: u32,
@@ -160,6 +165,7 @@ impl Owner {
             restored_cards: BTreeSet::new(),
             kept: BTreeMap::new(),
             freed_name: None,
+            drained: Vec::new(),
             boots: BTreeMap::new(),
             names_used: 0,
         }
@@ -250,34 +256,18 @@ impl Owner {
             outcome = outcome.or_else(|_| self.terminal.run(line));
         }
         for round in 0..MAX_ADVICE_ROUNDS {
-            // The advice for a guest's name that is taken is to delete that guest.
-            let is_advice = |it: &&Refusal| !it.message.starts_with("there is a guest");
-            let Some(message) = outcome
-                .as_ref()
-                .err()
-                .filter(is_advice)
-                .map(|it| it.message.clone())
-            else {
-                break;
-            };
-            if message.contains("try again in 30 s, or in 250 s") {
+            let Err(refusal) = &outcome else { break };
+            if refusal.message.contains("try again in 30 s, or in 250 s") {
                 rack::sleep(Duration::from_secs(if round == 0 { 30 } else { 250 }));
                 outcome = self.terminal.run(line);
                 continue;
             }
-            let followed = self.follow(&message, line);
-            if !followed.any {
-                break;
-            }
-            outcome = self.terminal.run(line);
-            if outcome.as_ref().is_err_and(|it| it.message == message) {
-                Rule::AdviceLeadsSomewhere
-                    .ensure(!followed.all || !self.faults.is_empty(), || {
-                        format!("`hearth {line}` is refused again after its advice: {message}")
-                    })?;
-                break;
+            match self.overcome(line, refusal)? {
+                Some(next) => outcome = next,
+                None => break,
             }
         }
+        self.undrain();
         match outcome {
             Err(Refusal { message, .. }) if must_work && !self.step.is_disturbed => {
                 Ok(Rule::PossibleRequestsWork.broken(format!("`hearth {line}`: {message}"))?)
@@ -400,43 +390,40 @@ impl Owner {
             }
             let elapsed = rack::now() - started;
             if elapsed >= RECOVERY {
-                return Rule::AdviceLeadsSomewhere.broken(troubles.join("; "));
+                let texts = Vec::from_iter(troubles.iter().map(|it| it.0.as_str()));
+                return Rule::AdviceLeadsSomewhere.broken(texts.join("; "));
             }
             if elapsed >= advice_at {
                 advice_at = elapsed + ADVICE_INTERVAL;
-                self.follow_status();
+                if let Err(Stop::Violation(violation)) = self.follow_status() {
+                    return Err(violation);
+                }
             }
             // Each question costs as much as several seconds of the boards' time.
             rack::sleep(Duration::from_secs(1) + elapsed / 2);
         }
     }
 
-    /// Follows the advice of all troubles.
-    pub fn follow_status(&mut self) {
-        for trouble in self.troubles() {
-            self.terminal.record(format!("status: {trouble}"));
-            self.follow(&trouble, "status");
-            if trouble.contains("has to stay up for 5 min") {
-                rack::sleep(Duration::from_secs(5 * 60));
-            }
-        }
-    }
-
-    /// What `hearth status` finds wrong, except what this cluster cannot help.
-    fn troubles(&mut self) -> Vec<String> {
+    /// What `hearth status` finds wrong, except what this cluster cannot help. Each comes with its advice.
+    pub fn troubles(&mut self) -> Vec<(String, Vec<Advice>)> {
         let status = match self.terminal.ask("status") {
             Ok(status) => status,
-            Err(refusal) => return vec![refusal.message],
+            Err(refusal) => return vec![(refusal.message, refusal.advice)],
         };
-        // The rig's guests answer no health check, and their backups have no schedule.
-        let mut inevitable = BTreeSet::from(["service_down", "backup_overdue"]);
-        if Facts::read().boards.len() == 2 {
-            inevitable.insert("quorum_at_risk");
+        let mut troubles: Vec<Trouble> =
+            serde_json::from_value(status["trouble_details"].clone()).expect("these are troubles");
+        // A board sends an alert as words.
+        for trouble in troubles.iter().filter(|it| it.id != TroubleId::BoardAlert) {
+            self.terminal.check_advice(&trouble.text, &trouble.advice);
         }
-        let troubles = list(&status["troubles"]).zip(list(&status["trouble_ids"]));
-        let troubles = troubles.filter_map(|(text, id)| text.as_str().zip(id.as_str()));
-        let troubles = troubles.filter(|it| !inevitable.contains(it.1));
-        troubles.map(|it| it.0.to_owned()).collect()
+        let has_two_boards = Facts::read().boards.len() == 2;
+        troubles.retain(|it| match it.id {
+            // The rig's guests answer no health check, and their backups have no schedule.
+            TroubleId::ServiceDown | TroubleId::BackupOverdue => false,
+            TroubleId::QuorumAtRisk => !has_two_boards,
+            _ => true,
+        });
+        Vec::from_iter(troubles.into_iter().map(|it| (it.text.into(), it.advice)))
     }
 
     fn check_boots(&mut self) -> Result<(), Violation> {

@@ -1,9 +1,10 @@
 //! Types command lines, and keeps the transcript of a history.
 
 use hearth::embedded;
-use hearth_client::Code;
+use hearth_client::{Advice, Code};
 use serde_json::Value;
 
+use crate::advice::untyped_command;
 use crate::folder::BOARD_IMAGE;
 use crate::rack::{self, Virtual};
 
@@ -12,12 +13,15 @@ use crate::rack::{self, Virtual};
 pub struct Refusal {
     pub code: Code,
     pub message: String,
+    pub advice: Vec<Advice>,
 }
 
 pub struct Terminal {
     tool: clap::Command,
     /// What the owner has done, a line each.
     pub transcript: Vec<String>,
+    /// The first sentence that has quoted a command without its advice.
+    pub untyped: Option<String>,
 }
 
 impl Terminal {
@@ -25,6 +29,7 @@ impl Terminal {
         Self {
             tool: embedded::command_line(),
             transcript: Vec::new(),
+            untyped: None,
         }
     }
 
@@ -35,13 +40,17 @@ impl Terminal {
         self.transcript.push(line);
     }
 
-    /// The words of `line` that name its command, such as `guest disk add`.
-    pub fn command_of(&self, line: &str) -> String {
-        self.find(line).0.join(" ")
+    /// Notes a sentence whose `advice` lacks a command that it quotes.
+    pub fn check_advice(&mut self, sentence: &str, advice: &[Advice]) {
+        if let Some(command) = untyped_command(sentence, advice) {
+            self.untyped
+                .get_or_insert_with(|| format!("`{command}` in: {sentence}"));
+        }
     }
 
-    fn find(&self, line: &str) -> (Vec<&str>, &clap::Command) {
-        let (mut names, mut command) = (Vec::new(), &self.tool);
+    /// The command that `line` names, such as `guest disk add`.
+    fn find(&self, line: &str) -> &clap::Command {
+        let mut command = &self.tool;
         for word in line.split(' ') {
             let Some(next) = command.find_subcommand(word) else {
                 // As in `compose GUEST down`, an argument may come before the subcommand.
@@ -50,16 +59,15 @@ impl Terminal {
                 }
                 break;
             };
-            names.push(next.get_name());
             command = next;
         }
-        (names, command)
+        command
     }
 
     /// Parses `line`, which lacks the program's name. It adds consent to the plan, and the boards' image.
     pub fn parse(&mut self, line: &str) -> Result<clap::ArgMatches, clap::Error> {
         let mut words = Vec::from_iter(["hearth"].into_iter().chain(line.split(' ')));
-        let options = Vec::from_iter(self.find(line).1.get_arguments());
+        let options = Vec::from_iter(self.find(line).get_arguments());
         let has = |name: &str| options.iter().any(|it| it.get_long() == Some(name));
         if has("yes") && !words.contains(&"--yes") {
             words.push("--yes");
@@ -91,7 +99,7 @@ impl Terminal {
         if let Some(mishap) = struck {
             self.record(format!("    meanwhile: {mishap:?}"));
         }
-        if let Err(Refusal { code, message }) = &outcome {
+        if let Err(Refusal { code, message, .. }) = &outcome {
             self.record(format!("    {code}: {message}"));
         }
         (outcome, struck)
@@ -107,6 +115,14 @@ impl Terminal {
         rack::with(|it| it.begin_command(line, mishap));
         let outcome = run_parsed(&matches);
         let was_spared = rack::with(rack::Rack::end_command);
+        // A mistake in a file is found by `hearth-pack`, whose remedies are only words.
+        if let Some(refusal) = outcome
+            .as_ref()
+            .err()
+            .filter(|it| it.code != Code::Configuration)
+        {
+            self.check_advice(&refusal.message, &refusal.advice);
+        }
         (outcome, mishap.map(|it| it.0).filter(|_| !was_spared))
     }
 }
@@ -118,7 +134,8 @@ pub fn run_parsed(matches: &clap::ArgMatches) -> Result<Value, Refusal> {
         let remedies = error.problems.iter().map(|it| format!("; {}", it.help));
         Refusal {
             code: error.code,
-            message: error.message + &String::from_iter(remedies),
+            message: format!("{}{}", error.message, String::from_iter(remedies)),
+            advice: error.message.advice().to_vec(),
         }
     })?;
     let json: Value = serde_json::from_str(&answer.json).expect("an answer is JSON");
@@ -129,6 +146,7 @@ pub fn run_parsed(matches: &clap::ArgMatches) -> Result<Value, Refusal> {
     let sentences = Vec::from_iter(sentences.filter_map(Value::as_str));
     Err(Refusal {
         code: Code::Failed,
+        advice: serde_json::from_value(json["advice"].clone()).unwrap_or_default(),
         message: match sentences.is_empty() {
             true => answer.json,
             false => sentences.join(" "),

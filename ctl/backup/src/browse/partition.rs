@@ -79,10 +79,12 @@ pub fn find(stored: &Stored, request: &BrowseRequest) -> Result<Image> {
         }
         None => "no ext4 file system".into(),
     };
-    let restore = format!("hearth backup restore {guest} --number {}", backup.number);
-    Err(Code::Unsupported.error(format!(
+    let restore = advice!("hearth backup restore {guest} --number {}", backup.number);
+    Err(Code::Unsupported.error(text!(
         "{backup} has {what}. For other file systems, restore it as a new guest and copy the file from that \
-         (`{restore} --as {guest}-old`), or as a disk image (`{restore} --to {guest}.img`)"
+         ({}), or as a disk image ({})",
+        restore.clone().with_option("--as", format_args!("{guest}-old")),
+        restore.with_option("--to", format_args!("{guest}.img"))
     )))
 }
 

@@ -281,12 +281,10 @@ impl Catalog {
             None => "--before 0s".into(),
         };
         match self.unreadable_warning() {
-            Some(warning) if *selection == Selection::default() => {
-                Err(Code::Damaged.error(format!(
-                    "{warning}. `{option}` restores {chosen} ({}) all the same. {REPAIR_ADVICE}",
-                    environment.clock.format(chosen.time * 1000)
-                )))
-            }
+            Some(warning) if *selection == Selection::default() => Err(Code::Damaged.error(text!(
+                "{warning}. `{option}` restores {chosen} ({}) all the same. {REPAIR_ADVICE}",
+                environment.clock.format(chosen.time * 1000)
+            ))),
             warning => {
                 environment.notes(warning.filter(|_| selection.number.is_none()));
                 Ok(())
@@ -359,7 +357,7 @@ impl Catalog {
             .cloned()
             .ok_or_else(|| self.no_backup(guest))
             .map_err(|error| match self.unreadable_warning() {
-                Some(warning) => Code::Damaged.error(format!("{error}: {warning}")),
+                Some(warning) => Code::Damaged.error(text!("{error}: {warning}")),
                 None => error,
             })
     }
@@ -388,7 +386,7 @@ impl Catalog {
     fn no_backup(&self, guest: Option<&str>) -> Error {
         let subject = guest.unwrap_or("the site");
         if self.of(guest).next().is_some() {
-            return Code::NotFound.error(format!(
+            return Code::NotFound.error(text!(
                 "{subject} has no such backup: `hearth backup list` shows those that it has"
             ));
         }

@@ -25,15 +25,14 @@ impl Catalog {
             return Ok(());
         };
         let (name, site) = (chosen.guest.as_deref().unwrap_or_default(), &newest.cluster);
-        let command = format!("hearth backup restore {name} --from-cluster");
         // A placer that has lost the counts begins them again.
         let doubt = match newest.time < chosen.time {
             true => ", if its move counts are right: by the clocks, this backup is the later one",
             false => ", and may still be running there",
         };
-        Err(Code::Conflict.error(format!(
-            "{name} has run at {site} since {chosen}{doubt}. `{command} {site}` restores its \
-             newest backup, and `{command} {} --number {}` this one",
+        Err(Code::Conflict.error(text!(
+            "{name} has run at {site} since {chosen}{doubt}. `hearth backup restore {name} --from-cluster {site}` \
+             restores its newest backup, and `hearth backup restore {name} --from-cluster {} --number {}` this one",
             chosen.cluster, chosen.number
         )))
     }
@@ -59,10 +58,10 @@ impl Catalog {
             return Ok(());
         }
         let (name, own) = (chosen.guest.as_deref().unwrap_or_default(), &chosen.cluster);
-        let command = format!("hearth backup restore {name} --from-cluster");
-        Err(Code::Conflict.error(format!(
+        Err(Code::Conflict.error(text!(
             "{chosen} was made when it moved away from {own}, and there are newer ones of that name from {}. \
-             `{command} SITE` restores that of the site where it ran later, and `{command} {own} --number {}` this one",
+             `hearth backup restore {name} --from-cluster SITE` restores that of the site where it ran later, and \
+             `hearth backup restore {name} --from-cluster {own} --number {}` this one",
             listed(&clusters, "and"),
             chosen.number
         )))
@@ -93,7 +92,7 @@ mod tests {
             ..Catalog::default()
         };
         let result = catalog.refuse_outdated(chosen, succeeded_at, &Selection::default());
-        result.err().map(|it| it.message)
+        result.err().map(|it| it.to_string())
     }
 
     #[test]

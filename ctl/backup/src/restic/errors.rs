@@ -1,10 +1,11 @@
 //! Interprets what restic writes to its standard error.
 
-use hearth_client::Code;
+use hearth_client::{Code, Phrase, Text};
 
 /// What ends the error for a full repository.
-pub const NO_SPACE_ADVICE: &str =
-    ": free some space there, or keep fewer backups and run `hearth backup prune`";
+pub static NO_SPACE_ADVICE: Phrase = Phrase::new(|| {
+    text!(": free some space there, or keep fewer backups and run `hearth backup prune`")
+});
 /// How many of restic's lines an error repeats.
 const MAX_ERROR_LINES: usize = 4;
 
@@ -21,35 +22,37 @@ pub(super) fn unwrap_fatal_error(errors: &str) -> String {
 }
 
 /// The code of a failure, and what to do about it. Only recent releases of restic have distinct exit codes.
-pub(super) fn diagnose(text: &str) -> (Code, &'static str) {
+pub(super) fn diagnose(text: &str) -> (Code, Text) {
     const CHECK_CREDENTIALS: &str = ": check the user name and password for that server";
     let has = |parts: &[&str]| parts.iter().any(|it| text.contains(it));
     let is_denied = has(&["(401)", "(403)"]);
     if has(&["repository is already locked"]) {
-        (Code::Busy, ": try again when that program has ended")
+        (Code::Busy, ": try again when that program has ended".into())
     } else if has(&["wrong password"]) {
         (
             Code::Refused,
-            ": `password_file` must name the file that this repository was created with",
+            ": `password_file` must name the file that this repository was created with".into(),
         )
     } else if has(&["no space left", "disk quota exceeded"]) {
-        (Code::NoSpace, NO_SPACE_ADVICE)
+        (Code::NoSpace, Text::from(&NO_SPACE_ADVICE))
     } else if has(&["already exists", "already initialized"]) {
-        (Code::AlreadyExists, "")
+        (Code::AlreadyExists, "".into())
     } else if is_denied && has(&["create repository at"]) {
-        (Code::Failed, CHECK_CREDENTIALS)
+        (Code::Failed, CHECK_CREDENTIALS.into())
     } else if is_denied && has(&["unable to open config file"]) {
-        (Code::Unreachable, CHECK_CREDENTIALS)
+        (Code::Unreachable, CHECK_CREDENTIALS.into())
     } else if has(&["unable to start the sftp"]) {
         (
             Code::Unreachable,
             ": check that the host is on and can be reached. If it is, log in once with `ssh`, accept its host key, \
-             and check that no password is needed",
+             and check that no password is needed".into(),
         )
     } else if has(&["Is there a repository at", "unable to open repo"]) {
         (
             Code::Unreachable,
-            ": check that it is mounted or can be reached; `hearth backup init` creates a new one",
+            text!(
+                ": check that it is mounted or can be reached; `hearth backup init` creates a new one"
+            ),
         )
     } else if has(&[
         "ciphertext verification failed",
@@ -74,9 +77,9 @@ pub(super) fn diagnose(text: &str) -> (Code, &'static str) {
             "input/output error",
         ])
     {
-        (Code::Damaged, ": the repository is damaged")
+        (Code::Damaged, ": the repository is damaged".into())
     } else {
-        (Code::Failed, "")
+        (Code::Failed, "".into())
     }
 }
 

@@ -100,7 +100,7 @@ impl Restic {
         let has_password = fs::read(password).map(|it| !it.trim_ascii().is_empty());
         if !has_password.as_ref().is_ok_and(|it| *it) {
             let why = has_password.map_or_else(|it| it.to_string(), |_| "it is empty".into());
-            return Err(Code::File.error(format!(
+            return Err(Code::File.error(text!(
                 "cannot read the backups' password from {}: {why}. Put it back, or name it with `password_file` or \
                  --password-file; for a new repository, `hearth backup \
                  init` makes one",
@@ -357,12 +357,12 @@ impl Restic {
         }
         let (code, advice) = diagnose(&text);
         let advice = match code {
-            Code::Damaged => format!("{advice}. {REPAIR_ADVICE}"),
-            _ => advice.into(),
+            Code::Damaged => text!("{advice}. {REPAIR_ADVICE}"),
+            _ => advice,
         };
         let summary = summarize(&text).unwrap_or_else(|| status.to_string());
         let location = &self.config.location;
-        code.error(format!("restic failed on {location} ({summary}){advice}"))
+        code.error(text!("restic failed on {location} ({summary}){advice}"))
     }
 }
 
@@ -409,7 +409,7 @@ fn read_variables(path: &Path) -> Result<Vec<(String, String)>> {
     let text = hearth_common::source::read(path).map_err(|why| Error::file("read", path, why))?;
     let lines = (1..).zip(text.lines().map(str::trim));
     let settings = lines.filter(|it| !it.1.is_empty() && !it.1.starts_with('#'));
-    let parse = |(number, line)| {
+    let parse = |(number, line): (usize, _)| {
         let path = path.display();
         let why = format!("line {number} of {path} is not of the form NAME=value");
         parse_variable(line).ok_or_else(|| Code::File.error(why))

@@ -106,7 +106,7 @@ mod tests {
         let errors = format!(
             "subprocess ssh: {line}\nFatal: unable to start the sftp session, error: EOF\n"
         );
-        explain(location, &errors, || Ok("ssh-ed25519 AAAA".into())).map(|it| it.message)
+        explain(location, &errors, || Ok("ssh-ed25519 AAAA".into())).map(|it| it.to_string())
     }
 
     #[test]

@@ -24,7 +24,7 @@ impl Arrival {
         let store = Store::of(client).made_by(cluster);
         let found = store.find_for(client, name, 0, &request.backup);
         let (stored, _) = found.map_err(|error| {
-            error.map_message(|why| format!("{why}. Both sites need the same [backup] repository"))
+            error.map_message(|why| text!("{why}. Both sites need the same [backup] repository"))
         })?;
         if stored.backup.id != id {
             return Err(Code::Conflict.error(format!(

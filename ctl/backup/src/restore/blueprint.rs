@@ -12,7 +12,7 @@ use hearth_client::toolkit::creation::{
 };
 use hearth_client::toolkit::volumes::{ChosenBoards, VolumeChoices, hosts};
 use hearth_client::volumes::volume_name;
-use hearth_client::{Client, ClusterView, Code, Result, WithCode as _};
+use hearth_client::{Client, ClusterView, Code, Result, Text, WithCode as _};
 use hearth_pack::FullClusterState;
 use storage::VolumeName;
 
@@ -33,7 +33,7 @@ pub struct Blueprint {
     /// The names of the guests that it starts after.
     pub after: Vec<String>,
     /// Where the configuration has had to be changed, a sentence each.
-    pub changes: Vec<String>,
+    pub changes: Vec<Text>,
     /// The board that a configuration is likely to name for its local volumes.
     pub described_home: Option<BoardId>,
     /// The site's images, by number.
@@ -74,7 +74,7 @@ impl Blueprint {
         let allowed = if is_any_up { allowed } else { BoardSet(0) };
         let mut changes = Vec::new();
         if guest.allowed != 0 && allowed.is_empty() {
-            changes.push(format!(
+            changes.push(text!(
                 "{} may run on any board, since none that it was allowed answers",
                 guest.name
             ));
@@ -89,8 +89,7 @@ impl Blueprint {
         // A site's backup has templates instead, from which members get their volumes.
         for name in volume_names(&guest).filter(|_| stored.backup.guest.is_some()) {
             let volume = stored.contents.volume(name);
-            let lacks =
-                || Code::Damaged.error(format!("{} lacks the volume {name}", stored.backup));
+            let lacks = || Code::Damaged.error(text!("{} lacks the volume {name}", stored.backup));
             let volume = volume.ok_or_else(lacks)?;
             let mut options = guest.disks.iter().zip(&site.volume_options[position]);
             let options = options.find(|it| volume_of(&it.0.backing) == Some(name));
@@ -158,9 +157,7 @@ impl Blueprint {
         let new = new_identity(&mut self.guest, &old, name)?;
         self.set_names(name, new)?;
         let given = replace_addresses(client, view, &mut self.guest, wanted)?;
-        let changes = given
-            .iter()
-            .map(|it| format!("{name} gets the address {it}"));
+        let changes = given.iter().map(|it| text!("{name} gets the address {it}"));
         self.changes.extend(changes);
         Ok(())
     }

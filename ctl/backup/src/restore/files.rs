@@ -123,7 +123,7 @@ fn destinations<'a>(
             FileFormat::Raw => "img",
             FileFormat::Qcow2 => "qcow2",
         };
-        let path = |name| request.to.join(format!("{name}.{extension}"));
+        let path = |name: &str| request.to.join(format!("{name}.{extension}"));
         return Ok(chosen.into_iter().map(|it| (it, path(&it.name))).collect());
     }
     // The UEFI variables come last, and are no disk that anybody means.
@@ -217,7 +217,7 @@ fn copy_file(stored: &Stored, name: &str, path: &Path) -> Result<()> {
             Err(error) => {
                 restic
                     .environment
-                    .note(format!("{name} is left out: {error}"));
+                    .note(text!("{name} is left out: {error}"));
                 return Ok(());
             }
             Ok(bytes) => partial.write(&bytes)?,

@@ -6,7 +6,7 @@
 use cluster_proto::state::types::Wanted;
 use hearth_client::executor::refusal;
 use hearth_client::toolkit::snapshots::GuestVolumes;
-use hearth_client::{Client, Code, Loss, LossKind, Result, VolumeSize, lock};
+use hearth_client::{Client, Code, Loss, LossKind, Result, Text, VolumeSize, lock};
 use storage::VolumeName;
 
 use super::blueprint::{Blueprint, PlannedVolume};
@@ -24,7 +24,7 @@ pub struct InPlace {
     /// The snapshot that keeps the present state.
     keep_as: VolumeName,
     /// What the plan says of the volumes that are not restored.
-    remarks: Vec<String>,
+    remarks: Vec<Text>,
 }
 
 impl InPlace {
@@ -67,7 +67,7 @@ impl InPlace {
             Ok(current) => current,
         };
         if state.pending(guest.guest).is_some() {
-            let why = format!(
+            let why = text!(
                 "{0} has pending changes: run `hearth guest restart {0}` or `hearth guest revert {0}` first",
                 guest.name
             );
@@ -92,7 +92,7 @@ impl InPlace {
         let mut remarks = vec![patching.step()];
         remarks.extend(shared.iter().map(|it| it.shared_text()));
         remarks.extend(has_newer_image.then(|| {
-            format!(
+            text!(
                 "{} keeps its present image, although the backup has another. --as restores both beside it",
                 guest.name
             )
@@ -110,14 +110,14 @@ impl InPlace {
         &self.guest.name
     }
 
-    pub fn steps(&self, backup: &str) -> Vec<String> {
+    pub fn steps(&self, backup: &str) -> Vec<Text> {
         let name = self.name();
         let then = if self.starts() {
             "boots again"
         } else {
             "stays stopped"
         };
-        let step = format!("{name} returns to {backup}, keeps its configuration, and {then}");
+        let step = text!("{name} returns to {backup}, keeps its configuration, and {then}");
         [&[step], &self.remarks[..]].concat()
     }
 

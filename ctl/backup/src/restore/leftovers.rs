@@ -89,9 +89,7 @@ impl Leftovers {
 
 fn loss(volume: &VolumeInfo, name: &VolumeName, board: &str) -> Loss {
     Loss {
-        text: format!(
-            "volume {name} of {board}, which an interrupted restore has left, is removed"
-        ),
+        text: text!("volume {name} of {board}, which an interrupted restore has left, is removed"),
         ..volume.loss(name, board)
     }
 }

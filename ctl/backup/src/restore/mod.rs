@@ -33,7 +33,7 @@ use hearth_client::key_guard::Use;
 use hearth_client::submit::submit;
 use hearth_client::toolkit::guests::stop_guest;
 use hearth_client::volumes::volume_name;
-use hearth_client::{Client, Code, Loss, Planned, Result, Waited};
+use hearth_client::{Client, Code, Loss, Planned, Result, Text, Waited};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +92,7 @@ pub struct Restored {
     /// The templates, groups and services of a site, as in "service www".
     pub others: Vec<String>,
     /// What could not be restored of a site, and why.
-    pub failed: Vec<String>,
+    pub failed: Vec<Text>,
 }
 
 /// A guest that was restored.
@@ -197,7 +197,11 @@ impl Request<Scope> for OpenedBackup {
                 &self.request.guest,
             ));
         }
-        let effects = Effects::steps(steps.into_iter().chain(self.warning.clone()));
+        let effects = Effects::steps(
+            steps
+                .into_iter()
+                .chain(self.warning.as_ref().map(Text::from)),
+        );
         Ok((effects.losing_in(&view, restore.losses()), restore))
     }
 
@@ -262,7 +266,7 @@ impl GuestRestore {
         })
     }
 
-    fn steps(&self) -> Vec<String> {
+    fn steps(&self) -> Vec<Text> {
         let backup = self.stored.describe();
         match &self.how {
             How::InPlace(it) => it.steps(&backup),
@@ -341,15 +345,13 @@ pub(super) fn stop(client: &mut Client, name: &str) -> Result<()> {
             Err(Code::Cancelled.error(format!("cancelled: {name} is not restored")))
         }
         Waited::Complete => Ok(()),
-        _ => Err(Code::Timeout.error(format!("{name} does not stop: see `hearth why {name}`"))),
+        _ => Err(Code::Timeout.error(text!("{name} does not stop: see `hearth why {name}`"))),
     }
 }
 
 /// Starts a guest again that was stopped for a restore which has changed nothing.
 fn resume(client: &mut Client, name: &str) {
     if let Err(why) = want(client, name, Wanted::Running) {
-        client.note(format!(
-            "{why}; `hearth guest start {name}` starts it again"
-        ));
+        client.note(text!("{why}; `hearth guest start {name}` starts it again"));
     }
 }

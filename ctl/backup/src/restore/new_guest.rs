@@ -14,7 +14,7 @@ use hearth_client::toolkit::volumes::{
     adopt, adopt_as_new, disk_of, is_to_run, name_list, users, wire_name,
 };
 use hearth_client::words::listed;
-use hearth_client::{Client, ClusterView, Code, Loss, LossKind, Result, lock};
+use hearth_client::{Client, ClusterView, Code, Loss, LossKind, Result, Text, lock};
 use hearth_pack::AddressMap;
 
 use super::blueprint::{Blueprint, PlannedVolume};
@@ -135,19 +135,19 @@ impl NewGuest {
         present.is_some_and(|it| it.wanted == Wanted::Running)
     }
 
-    pub fn steps(&self, backup: &str) -> Vec<String> {
-        let mut steps = vec![format!("guest {} is created from {backup}", self.name())];
+    pub fn steps(&self, backup: &str) -> Vec<Text> {
+        let mut steps = vec![text!("guest {} is created from {backup}", self.name())];
         for transfer in &self.transfers {
             let boards = listed(&name_list(&self.view, &transfer.boards), "and");
-            let mut step = format!("volume {} is restored on {boards}", transfer.volume.name);
+            let mut step = text!("volume {} is restored on {boards}", transfer.volume.name);
             step += &match &transfer.base {
                 Some(Origin::Template { name }) => {
-                    format!(", and shares what it can with template {name}")
+                    text!(", and shares what it can with template {name}")
                 }
                 Some(Origin::Volume { name }) => {
-                    format!(", and shares what it can with volume {name}")
+                    text!(", and shares what it can with volume {name}")
                 }
-                _ => String::new(),
+                _ => Text::default(),
             };
             if let Some(displaced) = &transfer.displaces {
                 step += &format!("; the volume of that name is kept as {}", displaced.kept_as);
@@ -195,7 +195,7 @@ impl NewGuest {
         client
             .uncancellable(|client| self.install(client))
             .map_err(|error| {
-                error.map_message(|why| format!("{why}. No volume was lost; repeat the restore"))
+                error.map_message(|why| text!("{why}. No volume was lost; repeat the restore"))
             })
     }
 
@@ -251,12 +251,12 @@ impl NewGuest {
         }
         self.rejoin_services(client, guest)?;
         if let Err(why) = self.join_start_order(client, guest) {
-            client.note(format!(
+            client.note(text!(
                 "{why}; `hearth apply` sets the order of starts again"
             ));
         }
         if let Err(why) = self.pin_addresses(client) {
-            client.note(format!(
+            client.note(text!(
                 "{why}; `hearth apply` would give {} other Ethernet addresses",
                 self.name()
             ));
@@ -377,7 +377,7 @@ fn settle_home(blueprint: &mut Blueprint, boards: &[BoardId], capacity: &Capacit
     } in &blueprint.volumes
     {
         if !stored.shared && disk.is_some_and(|it| it.volume(volume).is_some()) {
-            blueprint.changes.push(format!(
+            blueprint.changes.push(text!(
                 "{there} keeps its volume {volume}, which {name} no longer uses; `hearth volume remove {volume} \
                  --board {there}` removes it"
             ));

@@ -10,7 +10,7 @@ use hearth_client::toolkit::snapshots::{
 };
 use hearth_client::toolkit::volumes::disk_of;
 use hearth_client::volumes::{Disk, volume_name};
-use hearth_client::{Client, Code, Result};
+use hearth_client::{Client, Code, Result, Text};
 use hearth_pack::Size;
 use storage::VolumeName;
 
@@ -68,9 +68,9 @@ impl Patching {
     }
 
     /// The plan's line.
-    pub fn step(&self) -> String {
+    pub fn step(&self) -> Text {
         match &self.differences {
-            Some(all) => format!(
+            Some(all) => text!(
                 "{} differ from the last backup's snapshot on its board, and are fetched",
                 Size(all.iter().map(Difference::data_bytes).sum())
             ),
@@ -115,7 +115,7 @@ impl Patching {
             sent.map_err(|error| {
                 let error = if error.code == Code::Cancelled { Code::Cancelled.error("cancelled") } else { error };
                 error.map_message(|why| {
-                    format!("{why}. {name} is unchanged, and `hearth backup restore {name} --number {number}` continues")
+                    text!("{why}. {name} is unchanged, and `hearth backup restore {name} --number {number}` continues")
                 })
             })?;
         }
@@ -168,7 +168,7 @@ impl Patching {
             .iter()
             .all(|it| self.has_arrived(&guest, it, id))
         {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "the restored data is no longer on {}, so {name} is unchanged. A full pool deletes such data: see \
                  `hearth status`, and repeat the restore",
                 guest.view.board_name(self.board)

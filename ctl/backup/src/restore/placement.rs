@@ -7,7 +7,7 @@ use cluster_proto::placement::free_mib;
 use cluster_proto::service::jobs::Origin;
 use hearth_client::toolkit::volumes::{Candidate, disk_of, disks, rank};
 use hearth_client::volumes::{Disk, VolumeInfo};
-use hearth_client::{Client, ClusterView, Code, Result};
+use hearth_client::{Client, ClusterView, Code, Result, Text};
 use hearth_pack::Size;
 
 use super::blueprint::{Blueprint, PlannedVolume};
@@ -27,8 +27,8 @@ pub struct Capacity {
 
 impl PlannedVolume {
     /// The plan's line for a shared volume that is not restored.
-    pub fn shared_text(&self) -> String {
-        format!(
+    pub fn shared_text(&self) -> Text {
+        text!(
             "the shared read-only volume {} is used as it is now; --as restores it too",
             self.name
         )
@@ -112,7 +112,7 @@ impl Capacity {
         let is_allowed = |it: &&(BoardId, Disk)| allowed.is_empty() || allowed.has(it.0);
         let pools = Vec::from_iter(self.disks.iter().filter(is_allowed));
         let Some(largest) = pools.iter().max_by_key(|it| it.1.free_bytes) else {
-            return Err(Code::Unreachable.error(format!(
+            return Err(Code::Unreachable.error(text!(
                 "no board that may run {name} answers and has a pool: see `hearth volume list`"
             )));
         };
@@ -125,7 +125,7 @@ impl Capacity {
             );
         }
         if fitting.len() < copies {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "{name} needs {} of free space on {copies} of the boards, and {} have that: see `hearth volume list`",
                 Size(needed(largest)?),
                 fitting.len()
@@ -144,7 +144,7 @@ impl Capacity {
         boards.truncate(copies);
         if copies < blueprint.copies() {
             blueprint.set_copies(copies as u8);
-            blueprint.changes.push(format!(
+            blueprint.changes.push(text!(
                 "{name} has only {copies} of its copies, for want of boards; `hearth volume copies` adds more"
             ));
         }

@@ -10,7 +10,7 @@ use hearth_client::toolkit::guests::{find_guest, record_timeouts};
 use hearth_client::toolkit::snapshots::GuestVolumes;
 use hearth_client::toolkit::volumes::disk_of;
 use hearth_client::volumes::Disk;
-use hearth_client::{Client, Code, Planned, Result, impl_plan};
+use hearth_client::{Client, Code, Planned, Result, Text, impl_plan};
 use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ pub fn plan_restore_site(
     }
     for name in backups.outside().filter_map(|it| it.guest.as_deref()) {
         if capacity.view.guest_named(name).is_err() && !backups.guests().contains(&name) {
-            plan.steps.push(format!(
+            plan.steps.push(text!(
                 "{name} is left out, since the site no longer had it at its last backup; `hearth backup restore {name}` restores it"
             ));
         }
@@ -71,18 +71,19 @@ pub fn plan_restore_site(
     let (state, steps) = (&capacity.view.state, &mut plan.steps);
     for name in site.groups.iter().map(|it| &it.spec.name) {
         if state.group_named(name).is_none() {
-            steps.push(format!("group {name} is created, with new members"));
+            steps.push(text!("group {name} is created, with new members"));
         }
     }
     for name in site.services.iter().map(|it| &it.name) {
         if state.service_named(name).is_none() {
-            steps.push(format!("service {name} is created"));
+            steps.push(text!("service {name} is created"));
         }
     }
     steps.extend(
         backups
             .catalog
-            .earlier_series(&backups.stored.backup, client),
+            .earlier_series(&backups.stored.backup, client)
+            .map(Text::from),
     );
     Ok(plan)
 }
@@ -155,7 +156,7 @@ impl Restored {
         }
         match restored {
             Ok(is_new) => self.others.extend(is_new.then_some(what)),
-            Err(error) => self.failed.push(format!("{what}: {error}")),
+            Err(error) => self.failed.push(text!("{what}: {error}")),
         }
         Ok(())
     }
@@ -210,14 +211,18 @@ impl SiteBackups {
         }
         for name in self.guests() {
             match self.check_guest(client, name, capacity) {
-                Ok(None) => steps.push(format!("{name} is here already, and is left alone")),
+                Ok(None) => steps.push(text!("{name} is here already, and is left alone")),
                 Ok(Some(restore)) => {
                     steps.extend(restore.steps());
-                    steps.extend(self.catalog.earlier_series(&restore.stored.backup, client));
+                    steps.extend(
+                        self.catalog
+                            .earlier_series(&restore.stored.backup, client)
+                            .map(Text::from),
+                    );
                     plan.destroys.extend(restore.losses());
                 }
                 Err(error) if error.code == Code::Cancelled => return Err(error),
-                Err(error) => steps.push(format!("{name} cannot be restored: {error}")),
+                Err(error) => steps.push(text!("{name} cannot be restored: {error}")),
             }
         }
         Ok(())

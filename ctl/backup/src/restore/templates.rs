@@ -5,7 +5,7 @@ use cluster_proto::service::jobs::ImportTarget;
 use hearth_client::toolkit::transfers::Import;
 use hearth_client::toolkit::volumes::{mib, name_list};
 use hearth_client::words::listed;
-use hearth_client::{Client, Code, Result};
+use hearth_client::{Client, Code, Result, Text};
 use hearth_pack::Size;
 
 use super::placement::Capacity;
@@ -69,7 +69,7 @@ pub fn plan(
     stored: &Stored,
     template: &StoredVolume,
     capacity: &mut Capacity,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     let (name, places) = (&template.name, place(stored, template, capacity)?);
     for (board, disk) in &mut capacity.disks {
         if places.boards.contains(board) {
@@ -81,10 +81,10 @@ pub fn plan(
     }
     let boards = name_list(&capacity.view, &places.boards);
     let restored = (!boards.is_empty())
-        .then(|| format!("template {name} is restored on {}", listed(&boards, "and")));
+        .then(|| text!("template {name} is restored on {}", listed(&boards, "and")));
     let shortage = places
         .shortage
-        .map(|why| format!("template {name} cannot be restored: {why}"));
+        .map(|why| text!("template {name} cannot be restored: {why}"));
     Ok(restored.into_iter().chain(shortage).collect())
 }
 

@@ -2,6 +2,7 @@
 
 use cluster_proto::state::types::Wanted;
 use hearth_backup::{TrialResult, plan_restore_site};
+use hearth_client::Text;
 use hearth_client::templates;
 use test_boards::Io;
 
@@ -130,7 +131,7 @@ fn the_plan_of_a_site_says_what_will_not_fit() {
         new.fill(board, 6);
     }
     let plan = plan_restore_site(&mut new.client, request!()).unwrap();
-    let is_named = |it: &String| it.starts_with("db ") && it.contains("free");
+    let is_named = |it: &Text| it.starts_with("db ") && it.contains("free");
     assert!(plan.steps.iter().any(is_named), "{:?}", plan.steps);
     let restored = plan.execute(&mut new.client).unwrap();
     assert_eq!((restored.guests.len(), restored.failed.len()), (1, 1));

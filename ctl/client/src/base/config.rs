@@ -47,7 +47,7 @@ impl ConfigSource {
         if !Source::read(&self.cluster).is_ok_and(|it| hearth_pack::is_standalone_board(&it)) {
             return Ok(());
         }
-        Err(Code::Configuration.error(format!(
+        Err(Code::Configuration.error(text!(
             "the only board of {0} is standalone: it runs its guests, but answers no tool. To make it a cluster, write \
              `standalone = false` under [cluster]. Then rewrite its SD card with `hearth flash {0} --update --to DISK`, \
              or restart its lab",

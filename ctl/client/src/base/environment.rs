@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::base::clock::{Clock, Deadline, Stopwatch, SystemClock};
 use crate::base::transport::{Transport, Udp};
-use crate::{Meter, Progress, ProgressSink};
+use crate::{Meter, Progress, ProgressSink, Text};
 
 /// The longest that a pause goes without checking for cancellation.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(25);
@@ -126,18 +126,18 @@ impl Environment {
     }
 
     /// Reports a [`Progress::Step`].
-    pub fn step(&self, text: impl Into<String>) {
+    pub fn step(&self, text: impl Into<Text>) {
         (self.progress)(Progress::Step { text: text.into() });
     }
 
     /// Reports a [`Progress::Note`].
-    pub fn note(&self, text: impl Into<String>) {
+    pub fn note(&self, text: impl Into<Text>) {
         (self.progress)(Progress::Note { text: text.into() });
     }
 
     /// Reports a note for each text.
-    pub fn notes(&self, texts: impl IntoIterator<Item: AsRef<str>>) {
-        texts.into_iter().for_each(|text| self.note(text.as_ref()));
+    pub fn notes(&self, texts: impl IntoIterator<Item: Into<Text>>) {
+        texts.into_iter().for_each(|text| self.note(text));
     }
 
     /// Begins to report an activity of that name.

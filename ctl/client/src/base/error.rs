@@ -6,9 +6,11 @@ use std::path::Path;
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::base::advice::Advice;
 use crate::base::ids::identifiers;
+use crate::base::text::{Advises, Text};
 
 /// The result of a call into this library.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -63,7 +65,7 @@ identifiers! {
 
 impl Code {
     /// Makes an error with this code.
-    pub fn error(self, message: impl Into<String>) -> Error {
+    pub fn error(self, message: impl Into<Text>) -> Error {
         Error::new(self, message)
     }
 }
@@ -75,8 +77,9 @@ pub struct Error {
     #[serde(default)]
     pub code: Code,
     /// What went wrong, and usually what to do about it.
-    #[serde(rename = "trouble", default)]
-    pub message: String,
+    #[serde(flatten, with = "MessageKeys")]
+    #[schemars(with = "MessageKeys")]
+    pub message: Text,
     /// The mistakes in a configuration file, if they are the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ConfigProblem>,
@@ -86,6 +89,30 @@ pub struct Error {
     /// The part of the message that lists the names which exist.
     #[serde(skip)]
     listing: Option<Box<str>>,
+}
+
+/// The keys that an error's message has in JSON.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(description = "")]
+struct MessageKeys {
+    /// What went wrong, and usually what to do about it.
+    #[serde(default)]
+    trouble: String,
+    /// The commands that `trouble` advises.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    advice: Vec<Advice>,
+}
+
+impl MessageKeys {
+    fn serialize<S: Serializer>(message: &Text, serializer: S) -> Result<S::Ok, S::Error> {
+        let (trouble, advice) = message.clone().into_parts();
+        Serialize::serialize(&Self { trouble, advice }, serializer)
+    }
+
+    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
+        let Self { trouble, advice } = Deserialize::deserialize(deserializer)?;
+        Ok(Text::from_parts(trouble, advice))
+    }
 }
 
 /// A mistake in a configuration file. A mistake in an argument has no position.
@@ -107,7 +134,7 @@ pub struct ConfigProblem {
 
 impl Error {
     /// Makes an error.
-    pub fn new(code: Code, message: impl Into<String>) -> Self {
+    pub fn new(code: Code, message: impl Into<Text>) -> Self {
         Self {
             code,
             message: message.into(),
@@ -139,7 +166,7 @@ impl Error {
         let messages: Vec<_> = problems.iter().map(|it| it.message.as_str()).collect();
         Self {
             code: Code::Configuration,
-            message: format!("{path}: {}", messages.join("; ")),
+            message: text!("{path}: {}", messages.join("; ")),
             problems: problems.iter().map(locate).collect(),
             mistakes: Some(Box::new((source, problems))),
             listing: None,
@@ -156,8 +183,9 @@ impl Error {
 
     /// The message without its list of other objects, for a reader who may not see those; `None` if it lists none.
     #[must_use]
-    pub fn message_without_listing(&self) -> Option<String> {
-        Some(self.message.replace(self.listing.as_deref()?, ""))
+    pub fn message_without_listing(&self) -> Option<Text> {
+        let listing = self.listing.as_deref()?;
+        Some(self.message.rewritten(|it| it.replace(listing, "")))
     }
 
     /// Replaces the code, for a caller that knows the cause better.
@@ -168,7 +196,7 @@ impl Error {
 
     /// Rewrites the message, and keeps the code.
     #[must_use]
-    pub fn map_message(self, rewrite: impl FnOnce(String) -> String) -> Self {
+    pub fn map_message(self, rewrite: impl FnOnce(Text) -> Text) -> Self {
         Self {
             message: rewrite(self.message),
             ..self
@@ -178,11 +206,23 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        f.write_str(self.message.as_str())
     }
 }
 
 impl std::error::Error for Error {}
+
+impl Advises for Error {
+    fn advice(&self) -> &[Advice] {
+        self.message.advice()
+    }
+}
+
+impl From<Error> for Text {
+    fn from(error: Error) -> Self {
+        error.message
+    }
+}
 
 /// For the failures of `hearth-pack` and `hearth-common`, which work on local files.
 impl From<Failure> for Error {
@@ -200,7 +240,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error.mistakes {
             Some(mistakes) => Self::Mistakes(mistakes.0, mistakes.1),
-            None => Self::Trouble(error.message),
+            None => Self::Trouble(error.message.into()),
         }
     }
 }
@@ -211,7 +251,7 @@ pub trait WithCode<T> {
     fn code(self, code: Code) -> Result<T>;
 }
 
-impl<T> WithCode<T> for Result<T, String> {
+impl<T, E: Into<Text>> WithCode<T> for Result<T, E> {
     fn code(self, code: Code) -> Result<T> {
         self.map_err(|message| code.error(message))
     }

@@ -7,5 +7,6 @@ pub(crate) mod environment;
 pub(crate) mod error;
 pub mod ids;
 pub(crate) mod progress;
+pub mod text;
 pub mod transport;
 pub(crate) mod trouble;

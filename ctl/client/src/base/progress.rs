@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::Text;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,17 +16,17 @@ pub enum Progress {
     /// A step has begun or ended.
     Step {
         /// The step.
-        text: String,
+        text: Text,
     },
     /// The operator should know this, though it does not stop the operation.
     Note {
         /// The remark.
-        text: String,
+        text: Text,
     },
     /// The operation has begun to wait for something.
     Waiting {
         /// What it waits for.
-        text: String,
+        text: Text,
     },
     /// A transfer has advanced. This may come for every frame, so a sink should limit how often it draws.
     Transfer {

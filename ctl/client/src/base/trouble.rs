@@ -3,8 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::advice::{ActionId, Advice};
+use super::advice::Advice;
 use super::ids::{TroubleId, identifiers};
+use super::text::Text;
 
 identifiers! {
     /// What a [`Trouble`] concerns.
@@ -52,22 +53,23 @@ pub struct Trouble {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
     /// The sentence for people.
-    pub text: String,
-    /// The commands that cure it, or else one that explains it. Empty if it takes a hand on the hardware, or patience.
+    pub text: Text,
+    /// The commands that `text` advises, or else one that explains it.
     pub advice: Vec<Advice>,
 }
 
 impl Trouble {
     /// A trouble of the whole cluster.
-    pub fn new(id: TroubleId, text: impl Into<String>) -> Self {
+    pub fn new(id: TroubleId, text: impl Into<Text>) -> Self {
+        let text = text.into();
         Self {
             id,
             cause: None,
             subject: SubjectId::Cluster,
             name: None,
             volume: None,
-            text: text.into(),
-            advice: Vec::new(),
+            advice: text.advice().to_vec(),
+            text,
         }
     }
 
@@ -78,22 +80,17 @@ impl Trouble {
         self
     }
 
-    /// Adds the commands that cure it.
-    #[must_use]
-    pub(crate) fn advising(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
-        self.advice.extend(advice);
-        self
-    }
-
-    /// Points to `hearth why` if no command cures it, and that knows its subject.
+    /// Points to `hearth why` if it has no other advice, and that knows its subject.
     pub(crate) fn or_explained(mut self) -> Self {
         let is_explained = matches!(
             self.subject,
             SubjectId::Guest | SubjectId::Service | SubjectId::Group
         );
-        if is_explained && self.advice.is_empty() {
-            self.advice
-                .push(Advice::new(ActionId::Explain, self.name.as_deref()));
+        if let Some(name) = &self.name
+            && is_explained
+            && self.advice.is_empty()
+        {
+            self.advice.push(advice!("hearth why {name}"));
         }
         self
     }
@@ -106,7 +103,7 @@ impl Trouble {
 
 impl TroubleId {
     /// A trouble of this kind. It concerns the whole cluster until it is given a [subject](Trouble::of).
-    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
+    pub(crate) fn with(self, text: impl Into<Text>) -> Trouble {
         Trouble::new(self, text)
     }
 }

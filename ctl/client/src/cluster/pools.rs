@@ -40,7 +40,7 @@ pub fn wait_for_uploads(client: &mut Client) {
     if !client.unconfirmed_images.is_empty()
         && let Err(error) = try_wait_for_uploads(client)
     {
-        client.note(format!(
+        client.note(text!(
             "a power cut could still lose the uploaded images: {error}"
         ));
     }
@@ -77,8 +77,9 @@ pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> 
             } else if pending == 0 && (stored > 0 || started.elapsed() >= DISK_WAIT) {
                 Code::NoSpace.error("the boards' pools are full: delete a snapshot or a volume")
             } else if started.elapsed() >= timeout {
-                Code::Timeout
-                    .error("no board has finished writing to its pool: see `hearth status`")
+                Code::Timeout.error(text!(
+                    "no board has finished writing to its pool: see `hearth status`"
+                ))
             } else if client.pause(POLL_INTERVAL) {
                 Code::Cancelled.error("cancelled while the boards were writing to their pools")
             } else {

@@ -58,7 +58,7 @@ pub fn accepted(outcome: Outcome) -> Result<u16> {
     match outcome {
         Outcome::Done { number } => Ok(number),
         Outcome::Refused { why } => {
-            Err(refusal_code(why).error(format!("the cluster refuses: {}", words::denied(why))))
+            Err(refusal_code(why).error(text!("the cluster refuses: {}", words::denied(why))))
         }
     }
 }

@@ -6,7 +6,7 @@ use cluster_proto::limits::{DISK_TIMEOUT, STALLS_IN_A_ROW};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, ClusterView, Code, Progress, Result};
+use crate::{Client, ClusterView, Code, Progress, Result, Text};
 
 /// The pause between two polls.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -51,9 +51,9 @@ pub enum Waited {
     /// Nothing is pending any more.
     Complete,
     /// The caller cancelled while this was pending.
-    Cancelled(Vec<String>),
+    Cancelled(Vec<Text>),
     /// The time ran out while this was pending.
-    TimedOut(Vec<String>),
+    TimedOut(Vec<Text>),
 }
 
 impl Waited {
@@ -72,7 +72,7 @@ impl Waited {
 pub fn wait_until(
     client: &mut Client,
     timeout: Option<Duration>,
-    pending: &mut dyn FnMut(&ClusterView) -> Vec<String>,
+    pending: &mut dyn FnMut(&ClusterView) -> Vec<Text>,
 ) -> Result<Waited> {
     wait_asking(client, timeout, &mut |_, view| Ok(pending(view)))
 }
@@ -81,7 +81,7 @@ pub fn wait_until(
 pub fn wait_asking(
     client: &mut Client,
     timeout: Option<Duration>,
-    pending: &mut impl FnMut(&mut Client, &ClusterView) -> Result<Vec<String>>,
+    pending: &mut impl FnMut(&mut Client, &ClusterView) -> Result<Vec<Text>>,
 ) -> Result<Waited> {
     wait_for(client, timeout, &mut |client| match client.view() {
         Ok(view) => pending(client, &view),
@@ -93,7 +93,7 @@ pub fn wait_asking(
 pub fn wait_for(
     client: &mut Client,
     timeout: Option<Duration>,
-    pending: &mut dyn FnMut(&mut Client) -> Result<Vec<String>>,
+    pending: &mut dyn FnMut(&mut Client) -> Result<Vec<Text>>,
 ) -> Result<Waited> {
     let deadline = client.deadline(timeout.unwrap_or(Duration::MAX));
     let mut reported = Reported::default();
@@ -117,14 +117,17 @@ pub fn wait_for(
 
 /// The pending items as they were last reported, and when.
 #[derive(Default)]
-struct Reported(Vec<(String, Duration)>);
+struct Reported(Vec<(Text, Duration)>);
 
 impl Reported {
     /// Returns the items to report. One whose progress, in its closing parentheses, has changed is not new.
-    fn update(&mut self, items: &[String], now: Duration) -> Vec<String> {
-        fn subject(text: &str) -> &str {
-            let parts = text.strip_suffix(')').and_then(|it| it.rsplit_once(" ("));
-            parts.map_or(text, |it| it.0)
+    fn update(&mut self, items: &[Text], now: Duration) -> Vec<Text> {
+        fn subject(text: &Text) -> &str {
+            let parts = text
+                .as_str()
+                .strip_suffix(')')
+                .and_then(|it| it.rsplit_once(" ("));
+            parts.map_or(text.as_str(), |it| it.0)
         }
         let (earlier, mut due) = (std::mem::take(&mut self.0), Vec::new());
         for item in items {

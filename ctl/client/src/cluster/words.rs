@@ -10,6 +10,7 @@ use cluster_proto::state::types::{
 };
 use hearth_common::plural::counted;
 
+use crate::Text;
 use crate::base::ids::ManagerId;
 use crate::cluster::connection::TimeSource;
 
@@ -24,24 +25,26 @@ pub fn phase(phase: Phase) -> &'static str {
 }
 
 /// What that manager means for `hearth apply`.
-pub fn managed_by(identifier: ManagerId) -> String {
+pub fn managed_by(identifier: ManagerId) -> Text {
     match identifier {
-        ManagerId::File => "it is managed by cluster.toml, through `hearth apply`".into(),
+        ManagerId::File => text!("it is managed by cluster.toml, through `hearth apply`"),
         ManagerId::Kubernetes => {
-            "it is managed by Kubernetes, so `hearth apply` leaves it alone".into()
+            text!("it is managed by Kubernetes, so `hearth apply` leaves it alone")
         }
-        _ => format!("it is managed by {identifier}, so `hearth apply` does not remove it"),
+        _ => text!("it is managed by {identifier}, so `hearth apply` does not remove it"),
     }
 }
 
 /// A line to append when a command has changed something that the file manages; otherwise empty.
-pub fn undone_by_apply(manager: Manager) -> &'static str {
+pub fn undone_by_apply(manager: Manager) -> Text {
     match manager {
-        Manager::File => "\nchange cluster.toml, too, or the next `hearth apply` undoes this",
-        Manager::Kubernetes => {
-            "\nKubernetes manages it: change its manifest, too, or that undoes this"
+        Manager::File => {
+            text!("\nchange cluster.toml, too, or the next `hearth apply` undoes this")
         }
-        _ => "",
+        Manager::Kubernetes => {
+            "\nKubernetes manages it: change its manifest, too, or that undoes this".into()
+        }
+        _ => "".into(),
     }
 }
 
@@ -117,6 +120,7 @@ pub(crate) fn cause(why: Reason) -> &'static str {
         Reason::OldVolumes => {
             "the board's copy of its volumes may be out of date, or its disk has failed or was swapped"
         }
+        Reason::PoolFull => "the pool of the board that it left was full",
         Reason::NotRestored => "the saved state arrived incomplete, or was rejected",
         other => reason(other),
     }
@@ -315,15 +319,15 @@ pub fn verdict(
     verdict: &Verdict,
     board: &dyn Fn(cluster_proto::ids::BoardId) -> String,
     guest: &dyn Fn(cluster_proto::ids::GuestId) -> String,
-) -> String {
+) -> Text {
     match verdict {
         Verdict::Absent => "there is no such board".into(),
         Verdict::Witness => "is a witness, which runs no guests".into(),
         Verdict::Out => "is offline, or has not joined yet".into(),
-        Verdict::Drained => "is drained (see `hearth undrain`)".into(),
+        Verdict::Drained => text!("is drained (see `hearth undrain`)"),
         Verdict::NotAllowed => "is not among the boards that the guest is allowed on".into(),
         Verdict::VolumeOn(other) => {
-            format!(
+            text!(
                 "does not have the guest's local volume, which is on {}",
                 board(*other)
             )
@@ -335,79 +339,81 @@ pub fn verdict(
             let boards: Vec<_> = boards.iter().map(board).collect();
             let have = if boards.len() == 1 { "has" } else { "have" };
             let boards = listed(&boards, "and");
-            format!("does not have all of the guest's data, which {boards} {have}")
+            text!("does not have all of the guest's data, which {boards} {have}")
         }
-        Verdict::Class(other) => format!("is of another class: {}", difference(other)),
+        Verdict::Class(other) => text!("is of another class: {}", difference(other)),
         Verdict::Apart(other) => {
-            format!("runs {}, from which the guest is kept apart", guest(*other))
+            text!("runs {}, from which the guest is kept apart", guest(*other))
         }
-        Verdict::Full => format!("has reached the limit of {BOARD_GUESTS} guests"),
+        Verdict::Full => text!("has reached the limit of {BOARD_GUESTS} guests"),
         Verdict::Memory { need, left } => {
-            format!("has {left} MiB of memory left, and the guest and its images need {need} MiB")
+            text!("has {left} MiB of memory left, and the guest and its images need {need} MiB")
         }
-        Verdict::Fits { left } => format!("fits, with {left} MiB to spare"),
+        Verdict::Fits { left } => text!("fits, with {left} MiB to spare"),
     }
 }
 
 /// Why the cluster has refused an operation, and what to do.
-pub fn denied(why: Denied) -> &'static str {
+pub fn denied(why: Denied) -> Text {
     match why {
-        Denied::Unknown => "there is no such guest, board or volume. See `hearth status`",
-        Denied::Taken => "the name is taken: choose another",
+        Denied::Unknown => text!("there is no such guest, board or volume. See `hearth status`"),
+        Denied::Taken => "the name is taken: choose another".into(),
         Denied::Capacity => {
             "the cluster has no capacity for one more: delete what is not needed. It holds 240 guests, 1,024 disks \
-             and 48 replicas a board"
+             and 48 replicas a board".into()
         }
         Denied::Running => {
-            "the guest is running. Use `hearth guest shutdown` or `hearth guest stop` first"
+            text!("the guest is running. Use `hearth guest shutdown` or `hearth guest stop` first")
         }
         Denied::Busy => {
-            "the cluster is busy, and the request timed out. Check whether it took effect, or try again"
+            "the cluster is busy, and the request timed out. Check whether it took effect, or try again".into()
         }
         Denied::NoLeader => {
-            "there is no leader, so nothing can be changed. `hearth status` shows which voters are missing. If a \
-             majority of the voters is gone for good, see `hearth reform --help`"
+            text!("there is no leader, so nothing can be changed. `hearth status` shows which voters are missing. If a \
+             majority of the voters is gone for good, see `hearth reform --help`")
         }
-        Denied::Invalid => "a value is out of its range",
+        Denied::Invalid => "a value is out of its range".into(),
         Denied::NotAlone => {
-            "there is a leader, or enough voters have their state to elect one: no reform is needed. Wait, or see \
-             `hearth status`"
+            text!(
+                "there is a leader, or enough voters have their state to elect one: no reform is needed. Wait, or see \
+             `hearth status`")
         }
         Denied::Behind => {
             "another board has a newer cluster state than this one: a reform around this one would lose those changes. \
-             Run the command for the other board"
+             Run the command for the other board".into()
         }
-        Denied::NotRunning => "the guest is not running. `hearth why` shows what it is waiting for",
+        Denied::NotRunning => text!("the guest is not running. `hearth why` shows what it is waiting for"),
         Denied::LocalVolume => {
-            "a local volume ties the guest to its board. `hearth why` shows where its volumes are"
+            text!("a local volume ties the guest to its board. `hearth why` shows where its volumes are")
         }
-        Denied::NoBoard => "no suitable board can run it. `hearth why` lists each board's reason",
-        Denied::AlreadyThere => "it is already on that board",
+        Denied::NoBoard => text!("no suitable board can run it. `hearth why` lists each board's reason"),
+        Denied::AlreadyThere => "it is already on that board".into(),
         Denied::Moving => {
-            "it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)"
+            text!("it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)")
         }
-        Denied::NotMoving => "it is not migrating",
+        Denied::NotMoving => "it is not migrating".into(),
         Denied::Outdated => {
-            "a newer configuration has already been applied. Make your change in that one (`hearth config pull`)"
+            text!("a newer configuration has already been applied. Make your change in that one (`hearth config pull`)")
         }
-        Denied::AddressTaken => "a guest, service or group already has that address",
-        Denied::PortTaken => "another service already has that port on that address",
-        Denied::InUse => "a service uses this group: delete or change the service first",
-        Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
-        Denied::ShuttingDown => "it is shutting down: `hearth status` shows the progress",
-        Denied::Superseded => "this site has already received a newer request for it",
-        Denied::Changed => "the guest has been changed or replaced meanwhile: repeat the command",
-        Denied::Evicted => "too many guests are being defined at once: repeat the command",
+        Denied::AddressTaken => "a guest, service or group already has that address".into(),
+        Denied::PortTaken => "another service already has that port on that address".into(),
+        Denied::InUse => "a service uses this group: delete or change the service first".into(),
+        Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest".into(),
+        Denied::ShuttingDown => text!("it is shutting down: `hearth status` shows the progress"),
+        Denied::Superseded => "this site has already received a newer request for it".into(),
+        Denied::Changed => "the guest has been changed or replaced meanwhile: repeat the command".into(),
+        Denied::Evicted => "too many guests are being defined at once: repeat the command".into(),
         Denied::Held => {
-            "Kubernetes is moving or removing it, and it may be running at another site. If it is not, `hearth guest \
-             release` takes it from Kubernetes"
+            text!(
+                "Kubernetes is moving or removing it, and it may be running at another site. If it is not, `hearth \
+                 guest release` takes it from Kubernetes")
         }
         Denied::NoData => {
-            "no complete copy of its data would be left. `hearth why` shows where the copies are"
+            text!("no complete copy of its data would be left. `hearth why` shows where the copies are")
         }
         Denied::Unaccounted => {
             "a voter is offline, and may have a newer cluster state. Switch it on. Name it with --lost only if it will \
-             never return with that state"
+             never return with that state".into()
         }
     }
 }

@@ -10,12 +10,13 @@ use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::ClusterView;
 use crate::cluster::key_guard::holds_key;
 use crate::cluster::standalone::is_independent;
+use crate::{ClusterView, Phrase};
 
 /// What follows every error about a damaged repository.
-pub const REPAIR_ADVICE: &str = "`hearth backup repair` repairs the repository, and backs up again";
+pub static REPAIR_ADVICE: Phrase =
+    Phrase::new(|| text!("`hearth backup repair` repairs the repository, and backs up again"));
 const HOUR_S: u64 = 3_600;
 /// A recorded time that is further ahead comes from a wrong clock, and counts as none.
 pub const CLOCK_TOLERANCE_S: u64 = HOUR_S;

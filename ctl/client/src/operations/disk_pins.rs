@@ -41,7 +41,7 @@ pub fn update(
 /// among them, so that its absence leads to a refusal and not to a single copy.
 pub fn unusable_boards(view: &ClusterView, disks: &[(BoardId, Disk)]) -> Vec<BoardId> {
     let is_unusable = |board: &BoardId| {
-        let is_present = view.report(*board).is_some() && view.state.tenure(*board).0 != 0;
+        let is_present = view.report(*board).is_some() && view.is_member(*board);
         let is_drained = view.state.board(*board).is_some_and(|it| it.drained);
         is_present && (is_drained || disks.iter().all(|it| it.0 != *board))
     };

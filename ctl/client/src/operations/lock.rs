@@ -104,7 +104,7 @@ pub(crate) fn refuse_if_lost(
     for (slot, _, guest) in goal.guests() {
         let present = find_guest(&view.state, &guest.name).map(|it| addresses(&view.state, it.0));
         if present.is_some_and(|it| it != addresses(goal, slot)) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "{} is missing, and without it guest {} would get other Ethernet addresses. \
                  Put it back, or have `hearth apply --dry-run` rebuild it. Nothing was \
                  changed",

@@ -11,7 +11,7 @@ use crate::base::trouble::Trouble;
 use crate::cluster::submit::submit;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::disks::{Disk, disk_of, disks};
-use crate::{ActionId, Advice, Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Records whether a single copy is what the operator wants for a guest, also after its pending change.
 pub fn record_choice(client: &mut Client, guest: GuestId, is_chosen: bool) -> Result<()> {
@@ -48,21 +48,18 @@ pub fn trouble(view: &ClusterView, guest: GuestId) -> Option<Trouble> {
     let state = &view.state;
     let volume = unchosen_volume(state, guest)?;
     let (name, board) = (view.guest_name(guest), view.board_name(volume.board));
-    let [add, keep] = [ActionId::AddCopy, ActionId::KeepOneCopy]
-        .map(|action| Advice::new(action, Some(&volume.name)));
+    let [add, keep] = [2, 1].map(|copies| advice!("hearth volume copies {} {copies}", volume.name));
     let fact = format!("its volumes have one copy, and are lost if the disk of {board} fails");
-    let trouble = |remedy: String| TroubleId::SingleCopy.with(format!("{fact}. {remedy}"));
+    let trouble = |remedy: Text| TroubleId::SingleCopy.with(text!("{fact}. {remedy}"));
     Some(match state.pending(guest) {
-        None => trouble(format!("{add} adds a second, and {keep} accepts the risk"))
-            .advising([add, keep]),
-        Some(next) if next.replicated().next().is_some() => trouble(format!(
+        None => trouble(text!("{add} adds a second, and {keep} accepts the risk")),
+        Some(next) if next.replicated().next().is_some() => trouble(text!(
             "They get a second at its next start: `hearth guest reboot {name}`"
         )),
         // Copies cannot be added while a change is pending.
-        Some(_) => trouble(format!(
-            "{keep} accepts the risk. For a second, run `hearth guest reboot {name}` and then {add}"
-        ))
-        .advising([keep]),
+        Some(_) => trouble(text!(
+            "{keep} accepts the risk. A second can be added after `hearth guest reboot {name}`"
+        )),
     })
 }
 

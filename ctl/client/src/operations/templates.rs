@@ -24,7 +24,7 @@ use crate::operations::volumes::task::{run_task, wire_name};
 use crate::operations::volumes::{Disk, TemplateInfo, template_copy, volume_name};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Loss, LossKind, Result, SnapshotName};
+use crate::{Client, ClusterView, Code, Loss, LossKind, Result, SnapshotName, Text};
 
 /// Asks to put a template on every board that has a pool.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -105,9 +105,9 @@ impl Pools {
 
     fn require_any(&self) -> Result<()> {
         match self.disks.is_empty() {
-            true => Err(Code::Unsupported.error(
-                "templates need a pool, and no board that answers has one: see `hearth volume list`",
-            )),
+            true => Err(Code::Unsupported.error(text!(
+                "templates need a pool, and no board that answers has one: see `hearth volume list`"
+            ))),
             false => Ok(()),
         }
     }
@@ -164,7 +164,7 @@ impl Pools {
             .map(loss)
             .collect();
         match losses.is_empty() {
-            true => Err(Code::NotFound.error(format!(
+            true => Err(Code::NotFound.error(text!(
                 "no board that answers has a template {name}: see `hearth image list`"
             ))),
             false => Ok(losses),
@@ -205,7 +205,7 @@ pub(crate) fn check_for_group(
                     volume.size,
                 )
             })
-            .map_err(|error| refusal(error.code, format!("group {group}: {error}")))?;
+            .map_err(|error| refusal(error.code, text!("group {group}: {error}")))?;
     }
     Ok(())
 }
@@ -243,7 +243,7 @@ pub(crate) fn lacking_for_groups(
 }
 
 /// A note for each template that some of these `pools` lack, or in which they differ.
-pub(crate) fn notes(state: &FullClusterState, pools: &[(BoardId, Disk)]) -> Vec<String> {
+pub(crate) fn notes(state: &FullClusterState, pools: &[(BoardId, Disk)]) -> Vec<Text> {
     let of_groups = of_groups(state);
     let ready = pools
         .iter()
@@ -261,7 +261,7 @@ pub(crate) fn notes(state: &FullClusterState, pools: &[(BoardId, Disk)]) -> Vec<
         let lacking = pools.iter().filter(|it| it.1.template(&name).is_none());
         let lacking: Vec<_> = lacking.map(|it| it.1.board.clone()).collect();
         (!lacking.is_empty()).then(|| {
-            format!(
+            text!(
                 "template {name} is missing on {}: `hearth image add {name}` copies it",
                 listed(&lacking, "and")
             )
@@ -397,7 +397,7 @@ fn check_image(
         let summary = summarize(client, image)?;
         let differ = pools.boards(|it| it.template(name).is_some_and(|it| it.id != summary.id));
         if !differ.is_empty() {
-            return Err(Code::AlreadyExists.error(format!(
+            return Err(Code::AlreadyExists.error(text!(
                 "there is a template {name} with other contents on {}: choose another name, or delete it first \
                  (`hearth image delete {name}`)",
                 board_names(&pools.view, differ.into_iter().collect())

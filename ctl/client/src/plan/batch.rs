@@ -4,13 +4,13 @@ use cluster_proto::state::types::Operation;
 
 use super::loss::Loss;
 use crate::cluster::submit::{rehearse, submit};
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Operations that the cluster is expected to accept.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Batch {
     /// What to tell the user once they are applied.
-    pub summary: String,
+    pub summary: Text,
     /// What they destroy.
     pub destroys: Vec<Loss>,
     /// The operations, in order.
@@ -19,9 +19,9 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// An empty batch.
-    pub fn new(summary: String) -> Self {
+    pub fn new(summary: impl Into<Text>) -> Self {
         Self {
-            summary,
+            summary: summary.into(),
             destroys: Vec::new(),
             operations: Vec::new(),
         }
@@ -33,7 +33,7 @@ impl Batch {
     /// The cluster would refuse one of them.
     pub fn checked(
         view: &ClusterView,
-        summary: String,
+        summary: impl Into<Text>,
         operations: Vec<Operation>,
     ) -> Result<Self> {
         let mut state = view.state.clone();
@@ -47,7 +47,7 @@ impl Batch {
     }
 
     /// Submits the operations in order, and returns the summary.
-    pub fn execute(self, client: &mut Client) -> Result<String> {
+    pub fn execute(self, client: &mut Client) -> Result<Text> {
         for operation in self.operations {
             submit(client, operation)?;
         }

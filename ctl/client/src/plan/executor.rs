@@ -1,11 +1,9 @@
 //! The one way in which a change is planned and carried out. `docs/internals/client.md` has the design.
 
-use std::fmt;
-
 use super::loss::Loss;
 use super::planned::Planned;
 use crate::cluster::pools::wait_for_uploads;
-use crate::{Client, ClusterView, Code, Environment, Error, Plan, Preview, Result};
+use crate::{Client, ClusterView, Code, Environment, Error, Plan, Preview, Result, Text};
 
 /// The `Scope` of this crate's own requests.
 pub(crate) struct BuiltIn;
@@ -50,21 +48,21 @@ pub trait Request<Scope = BuiltIn> {
 #[derive(Default)]
 pub struct Effects {
     /// The changes, in order.
-    pub steps: Vec<String>,
+    pub steps: Vec<Text>,
     /// What would be lost for good.
     pub losses: Vec<Loss>,
 }
 
 impl Effects {
     /// A single step that destroys nothing.
-    pub fn step(text: impl Into<String>) -> Self {
-        Self::steps([text.into()])
+    pub fn step(text: impl Into<Text>) -> Self {
+        Self::steps([text])
     }
 
     /// Steps that destroy nothing.
-    pub fn steps(steps: impl IntoIterator<Item = String>) -> Self {
+    pub fn steps(steps: impl IntoIterator<Item: Into<Text>>) -> Self {
         Self {
-            steps: Vec::from_iter(steps),
+            steps: steps.into_iter().map(Into::into).collect(),
             ..Self::default()
         }
     }
@@ -241,14 +239,15 @@ pub(crate) fn refuse_if_cancelled(client: &Environment) -> Result<()> {
 }
 
 /// The error for a plan that did not announce `effect`.
-pub(crate) fn stale_plan(effect: impl fmt::Display) -> Error {
-    Code::StalePlan.error(format!(
+pub(crate) fn stale_plan(effect: impl Into<Text>) -> Error {
+    let effect = effect.into();
+    Code::StalePlan.error(text!(
         "the plan is out of date, and does not cover this: {effect}. Repeat the \
          command for a new plan"
     ))
 }
 
 /// The error for a request that is refused before anything has changed.
-pub fn refusal(code: Code, why: impl fmt::Display) -> Error {
-    code.error(format!("{why}. Nothing was changed"))
+pub fn refusal(code: Code, why: impl Into<Text>) -> Error {
+    code.error(why.into() + ". Nothing was changed")
 }

@@ -8,8 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
-use crate::ClusterView;
 use crate::cluster::words::listed;
+use crate::text::Advises;
+use crate::{Advice, ClusterView, Text};
 
 /// Something that an operation destroys or rolls back.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -32,7 +33,7 @@ pub struct Loss {
     /// Tells an unused volume from one that has taken its name since.
     pub fingerprint: Option<VolumeFingerprint>,
     /// The same as a sentence.
-    pub text: String,
+    pub text: Text,
 }
 
 /// What a [`Loss`] consists of.
@@ -100,7 +101,7 @@ pub struct VolumeFingerprint {
 
 impl Loss {
     /// A loss of that kind, which `text` describes.
-    pub fn new(kind: LossKind, subject: &str, text: String) -> Self {
+    pub fn new(kind: LossKind, subject: &str, text: impl Into<Text>) -> Self {
         Self {
             kind,
             subject: subject.into(),
@@ -110,14 +111,14 @@ impl Loss {
             last_start: None,
             subject_id: None,
             fingerprint: None,
-            text,
+            text: text.into(),
         }
     }
 
     /// The loss of an unused volume's contents.
     pub(crate) fn volume(name: &VolumeName, board: &str, fingerprint: VolumeFingerprint) -> Self {
         let bytes = fingerprint.bytes;
-        let text = format!(
+        let text = text!(
             "whatever is on volume {name} of {board} is lost ({})",
             Size(bytes)
         );
@@ -132,7 +133,7 @@ impl Loss {
     /// The loss of a running guest's memory.
     pub fn memory(view: &ClusterView, guest: GuestId) -> Self {
         let (name, mib) = (view.guest_name(guest), view.ram_mib(guest));
-        let text = format!("guest {name} will be stopped, and its memory is lost ({mib} MiB)");
+        let text = text!("guest {name} will be stopped, and its memory is lost ({mib} MiB)");
         Self::new(LossKind::Memory, &name, text)
     }
 
@@ -142,7 +143,7 @@ impl Loss {
             .owner(guest)
             .filter(|_| view.state.awaits_board(guest))?;
         let (name, board) = (view.guest_name(guest), view.board_name(owner));
-        let text = format!("{name} stops waiting for {board}, and loses its memory");
+        let text = text!("{name} stops waiting for {board}, and loses its memory");
         Some(Self::new(LossKind::Memory, &name, text))
     }
 
@@ -200,9 +201,21 @@ impl Loss {
     }
 }
 
+impl From<&Loss> for Text {
+    fn from(loss: &Loss) -> Self {
+        loss.text.clone()
+    }
+}
+
+impl Advises for Loss {
+    fn advice(&self) -> &[Advice] {
+        self.text.advice()
+    }
+}
+
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.write_str(self.text.as_str())
     }
 }
 

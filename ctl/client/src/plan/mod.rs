@@ -9,7 +9,7 @@ pub(crate) mod planned;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, Code, Result, Waited};
+use crate::{Client, Code, Result, Text, Waited};
 
 /// A change that has passed its checks. Making a plan changes nothing, and neither does dropping it.
 pub trait Plan {
@@ -32,14 +32,14 @@ pub trait Plan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Preview {
     /// The changes, in order.
-    pub steps: Vec<String>,
+    pub steps: Vec<Text>,
     /// What would be lost for good. An operator should confirm this first.
-    pub destroys: Vec<String>,
+    pub destroys: Vec<Text>,
 }
 
 impl Preview {
     /// A single step that destroys nothing.
-    pub fn step(text: impl Into<String>) -> Self {
+    pub fn step(text: impl Into<Text>) -> Self {
         Self {
             steps: vec![text.into()],
             destroys: Vec::new(),
@@ -51,7 +51,7 @@ impl Preview {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Done {
     /// What was done, in words.
-    pub done: String,
+    pub done: Text,
     /// Whether the change has taken full effect. Absent if the request did not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub complete: Option<bool>,
@@ -60,12 +60,12 @@ pub struct Done {
     pub code: Option<Code>,
     /// What was still pending when the wait ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waits_for: Vec<String>,
+    pub waits_for: Vec<Text>,
 }
 
 impl Done {
     /// The answer of a request that did not wait.
-    pub fn new(done: impl Into<String>) -> Self {
+    pub fn new(done: impl Into<Text>) -> Self {
         Self {
             done: done.into(),
             complete: None,
@@ -75,7 +75,11 @@ impl Done {
     }
 
     /// The answer after a wait, with the sentence for a `complete` or an `incomplete` change.
-    pub(crate) fn after(waited: Waited, complete: String, incomplete: String) -> Self {
+    pub(crate) fn after(
+        waited: Waited,
+        complete: impl Into<Text>,
+        incomplete: impl Into<Text>,
+    ) -> Self {
         let code = waited.code();
         match waited {
             Waited::Complete => Self {
@@ -83,7 +87,7 @@ impl Done {
                 ..Self::new(complete)
             },
             Waited::Cancelled(waits_for) | Waited::TimedOut(waits_for) => Self {
-                done: incomplete,
+                done: incomplete.into(),
                 complete: Some(false),
                 code,
                 waits_for,
@@ -92,11 +96,11 @@ impl Done {
     }
 
     /// The answer of a request that did `done` and then waited for `goal`.
-    pub(crate) fn with_goal(done: &str, goal: &str, waited: Waited) -> Self {
+    pub(crate) fn with_goal(done: Text, goal: &str, waited: Waited) -> Self {
         Self::after(
             waited,
-            format!("{done}\n{goal}"),
-            format!("{done}\nthe cluster keeps trying; still missing:"),
+            text!("{done}\n{goal}"),
+            text!("{done}\nthe cluster keeps trying; still missing:"),
         )
     }
 }

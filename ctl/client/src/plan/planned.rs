@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::loss::Loss;
-use crate::{Code, Done, Preview, Wait};
+use crate::{Code, Done, Preview, Text, Wait};
 
 /// A request, and what carrying it out does and destroys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -17,7 +17,7 @@ pub struct Planned<R> {
     /// What was asked for.
     pub request: R,
     /// What will be done, one sentence each.
-    pub steps: Vec<String>,
+    pub steps: Vec<Text>,
     /// Everything that the execution may destroy or roll back.
     pub destroys: Vec<Loss>,
 }
@@ -44,7 +44,7 @@ impl<R> Planned<R> {
     pub(crate) fn to_preview(&self) -> Preview {
         Preview {
             steps: self.steps.clone(),
-            destroys: self.destroys.iter().map(Loss::to_string).collect(),
+            destroys: self.destroys.iter().map(|it| it.text.clone()).collect(),
         }
     }
 }

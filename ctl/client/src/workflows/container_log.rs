@@ -35,7 +35,7 @@ pub fn read_log(client: &mut Client, request: &LogRequest) -> Result<ContainerLo
         Some(_) if !reader.has_read && request.offset.is_none() => match read_stored(client, request) {
             Ok(text) => log.text = text,
             Err(error) if error.code == Code::Cancelled => return Err(error),
-            Err(why) => log.notices.push(format!(
+            Err(why) => log.notices.push(text!(
                 "only its last lines can be read now: {why}. If it keeps restarting, `hearth guest shutdown {}` helps",
                 request.guest
             )),

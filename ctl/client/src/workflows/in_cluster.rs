@@ -116,8 +116,9 @@ pub fn receive(configuration: &Path, bytes: &[u8]) -> Result<()> {
     let key_file = configuration.with_file_name(secret::KEY_FILE);
     let imported = match &delivery.configuration {
         Some(exported) => kept_config::import(configuration, exported),
-        None => Err(Code::NotFound
-            .error("the cluster keeps no configuration: run `hearth apply`, and try again")),
+        None => Err(Code::NotFound.error(text!(
+            "the cluster keeps no configuration: run `hearth apply`, and try again"
+        ))),
     };
     // A server that runs needs its new key in any case. It tries the configuration again, and logs what is wrong.
     if !key_file.exists() {

@@ -17,7 +17,7 @@ use crate::operations::{containers, lock, templates};
 use crate::queries::status::{ClusterStatus, GuestStatus};
 use crate::workflows::apply::{ApplyPlan, ApplyRequest, plan_sparing, upload_lost};
 use crate::workflows::compose::configured;
-use crate::{Client, ClusterView, Result, Waited};
+use crate::{Client, ClusterView, Result, Text, Waited};
 
 /// How long the other guests get to start while one waits for a template, which only the operator can add.
 const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,12 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
         let mut pending = pending_startup(&cluster, view);
         if view.leader.is_none() {
             // A board without its disk founds no cluster. This only explains the wait, so an error must not end it.
-            pending.extend(lost_disks(client, view, view.state.board_set()).unwrap_or_default());
+            pending.extend(
+                lost_disks(client, view, view.state.board_set())
+                    .into_iter()
+                    .flatten()
+                    .map(Text::from),
+            );
         }
         Ok(pending)
     })?;
@@ -131,8 +136,7 @@ pub fn wait_until_resumed(client: &mut Client, timeout: Option<Duration>) -> Res
         let late = boards.filter(|((id, entry), board)| {
             configured.has(*id) && !entry.witness && (entry.tenure.0 == 0 || board.rebooted)
         });
-        let mut pending =
-            Vec::from_iter(late.map(|it| format!("{} has not joined yet", it.1.name)));
+        let mut pending = Vec::from_iter(late.map(|it| text!("{} has not joined yet", it.1.name)));
         pending.extend(view.leader.is_none().then(|| "waiting for a leader".into()));
         Ok(pending)
     })
@@ -184,13 +188,14 @@ fn have_joined(cluster: &str, view: &ClusterView) -> bool {
 }
 
 /// What a starting cluster still waits for.
-fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
+fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<Text> {
     let status = ClusterStatus::of(cluster, view);
     let quorum = &status.quorum;
     if !status.founded {
-        return vec![format!(
+        return vec![text!(
             "waiting for the boards to start: {} of {} online",
-            quorum.present, quorum.voters
+            quorum.present,
+            quorum.voters
         )];
     }
     if status.leader.is_none() {
@@ -200,7 +205,7 @@ fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
         .boards
         .iter()
         .filter(|board| board.state.as_str() == "out" || board.rebooted);
-    let boards = boards.map(|board| format!("{} has not joined yet", board.name));
+    let boards = boards.map(|board| text!("{} has not joined yet", board.name));
     // Until then, guests and services only seem to lack a board or an image.
     if !have_joined(cluster, view) {
         return boards.collect();
@@ -215,8 +220,8 @@ fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
         .iter()
         .filter(|guest| !guest.settled() || awaits_standby(guest));
     let guests = guests.map(|guest| {
-        let trouble = guest.trouble.as_deref().unwrap_or(guest.state_text());
-        format!("guest {}: {trouble}", guest.name)
+        let trouble = guest.trouble.clone().unwrap_or(guest.state_text().into());
+        text!("guest {}: {trouble}", guest.name)
     });
     boards
         .chain(guests)

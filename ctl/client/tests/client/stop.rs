@@ -34,7 +34,10 @@ fn execute(fake: &Fake, request: &PowerRequest) -> (String, u64) {
     let done = plan_power(&mut client, request)
         .unwrap()
         .execute(&mut client);
-    (done.unwrap().done, (fake.cluster.now() - before).as_secs())
+    (
+        done.unwrap().done.into(),
+        (fake.cluster.now() - before).as_secs(),
+    )
 }
 
 fn sleep(fake: &Fake, seconds: u64) {

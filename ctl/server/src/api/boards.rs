@@ -136,7 +136,7 @@ fn act_in_lab(job: &mut Job, LabRequest { board, action }: LabRequest) -> ApiRes
     let loses_power = is_powered && matches!(action, LabAction::Kill | LabAction::Restart);
     let loss = format!("the guests on {board} lose their memory, unless they are protected");
     job.approve(Preview {
-        destroys: Vec::from_iter(loses_power.then_some(loss)),
+        destroys: Vec::from_iter(loses_power.then(|| loss.into())),
         ..Preview::step(format!("{step} {board}"))
     })?;
     lab.act(&board, action)?;

@@ -251,7 +251,7 @@ fn update(job: &mut Job, update: UpdateContainer) -> ApiResult<Updated> {
         job.require_review();
     }
     let mut updated = run_on_guest(job, plan, guest)?;
-    updated.done = job.app.images.hide_paths(&updated.done);
+    updated.done = job.app.images.without_paths(&updated.done);
     Ok(updated)
 }
 
@@ -265,7 +265,7 @@ fn update_group(job: &mut Job, update: UpdateContainerGroup) -> ApiResult<Update
     }
     job.approve(plan.preview())?;
     let mut updated = execute_saving(job, plan, true)?;
-    updated.done = job.app.images.hide_paths(&updated.done);
+    updated.done = job.app.images.without_paths(&updated.done);
     Ok(updated)
 }
 

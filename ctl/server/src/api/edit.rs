@@ -220,7 +220,7 @@ fn change(job: &mut Job, guest: String, edit: Edit, restart: bool) -> ApiResult<
     let mut edited = run_on_guest(job, plan, &request.guest)?;
     let changes = edited.changes.iter_mut().map(|it| &mut it.change);
     for text in changes.chain([&mut edited.done]) {
-        *text = job.app.images.hide_paths(text);
+        *text = job.app.images.without_paths(text);
     }
     Ok(edited)
 }

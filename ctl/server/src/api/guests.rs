@@ -228,7 +228,7 @@ fn save(job: &mut Job, OneGuest { guest }: OneGuest) -> ApiResult<Produced<SaveR
     };
     let image = job.keep(staged)?;
     (report.done, report.file) = (
-        job.app.images.hide_paths(&report.done),
+        job.app.images.without_paths(&report.done),
         image.name.clone().into(),
     );
     Ok(Produced { image, report })
@@ -244,7 +244,7 @@ fn restore(job: &mut Job, request: Restore) -> ApiResult<Cancellable<Restored>> 
     let plan = plan_restore(&mut job.client, &request)?;
     let mut answer = job.run(plan)?;
     if let Cancellable::Complete(restored) = &mut answer {
-        restored.done = job.app.images.hide_paths(&restored.done);
+        restored.done = job.app.images.without_paths(&restored.done);
     }
     Ok(answer)
 }

@@ -232,11 +232,11 @@ fn delete(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<Done> {
     let Image { name, bytes, .. } = planned.last().unwrap_or(&newest);
     let mut plan = Preview::step(format!("delete image {}", digest.as_str()));
     match planned.len() {
-        0 | 1 => plan.destroys.push(format!(
+        0 | 1 => plan.destroys.push(text!(
             "the server's file {name} is lost ({}); guests and templates that were made from it keep their contents",
             Size(*bytes)
         )),
-        count => plan.steps.push(format!(
+        count => plan.steps.push(text!(
             "it was added {count} times: {name}, the oldest, goes, and the file stays as {}",
             newest.name
         )),

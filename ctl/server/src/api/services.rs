@@ -75,7 +75,7 @@ fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
         .map_or(0, |it| running.saturating_sub(it.max.into()));
     let ended = if request.restart { running } else { surplus };
     if ended > 0 {
-        preview.destroys.push(format!(
+        preview.destroys.push(text!(
             "{ended} of its {running} running members lose their memory"
         ));
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use hearth_client::text::json_with_advice;
 use hearth_client::{Client, Plan, Result};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -107,7 +108,8 @@ impl Address {
         let prepare = move |body: &Value| -> ApiResult<Work> {
             let request = Call::parse(body)?;
             Ok(Box::new(move |job| {
-                Ok(serde_json::json!(work(job, request)?))
+                json_with_advice(&work(job, request)?)
+                    .map_err(|it| ApiError::internal(it.to_string()))
             }))
         };
         self.starting(access, Arc::new(prepare))

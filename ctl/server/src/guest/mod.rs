@@ -61,7 +61,7 @@ impl GuestServer {
                 }
                 Err(error) if error.message == logged => std::thread::sleep(RETRY_PAUSE),
                 Err(error) => {
-                    logged = error.message;
+                    logged = error.message.into();
                     log(&logged);
                 }
             }

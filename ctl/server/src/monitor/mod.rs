@@ -204,7 +204,7 @@ impl Watcher {
             monitor.polls.fetch_add(1, Ordering::Release);
             Ok(())
         };
-        self.repeat(step, |error| monitor.report_outage(error.message));
+        self.repeat(step, |error| monitor.report_outage(error.message.into()));
     }
 
     fn survey(&self) {

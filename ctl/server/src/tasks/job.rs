@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 
-use hearth_client::{CancelToken, Client, Code, Plan, Preview};
+use hearth_client::{CancelToken, Client, Code, Plan, Preview, Text};
 use serde_json::Value;
 
 use super::{Task, TaskState};
@@ -69,7 +69,7 @@ impl Job {
         let guest = self.guest.clone().filter(|_| needs_confirmation);
         let planned_in = guest.as_ref().map(|_| self.client.view()).transpose()?;
         for line in plan.steps.iter_mut().chain(&mut plan.destroys) {
-            *line = self.app.images.hide_paths(line);
+            *line = self.app.images.without_paths(line);
         }
         self.app.tasks.update(self.id, |task| {
             task.plan = Some(plan);
@@ -97,7 +97,7 @@ impl Job {
     }
 
     /// [Approves](Self::approve) a change that has one step and destroys nothing.
-    pub fn approve_step(&mut self, step: impl Into<String>) -> ApiResult<()> {
+    pub fn approve_step(&mut self, step: impl Into<Text>) -> ApiResult<()> {
         self.approve(Preview::step(step))
     }
 
@@ -221,6 +221,12 @@ fn conclude(app: &App, task: &mut Task, outcome: ApiResult<(Value, bool)>, cance
             };
             task.error = Some(ApiError {
                 trouble: app.images.hide_paths(&error.trouble),
+                advice: Box::from_iter(
+                    error
+                        .advice
+                        .iter()
+                        .map(|it| it.rewritten(|word| app.images.hide_paths(word))),
+                ),
                 task: Some(task.id),
                 ..error
             });

@@ -95,7 +95,8 @@ impl Task {
                 self.messages.push(tidy(text.trim()));
                 return true;
             }
-            Progress::Waiting { text } | Progress::Status { text, .. } => Some(describe(&text)),
+            Progress::Waiting { text } => Some(describe(&text)),
+            Progress::Status { text, .. } => Some(describe(&text)),
             Progress::Transfer {
                 label,
                 percent,

@@ -93,5 +93,5 @@ impl RepositoryOptions {
 }
 
 fn note(text: String) {
-    render::progress::to_stderr()(Progress::Note { text });
+    render::progress::to_stderr()(Progress::Note { text: text.into() });
 }

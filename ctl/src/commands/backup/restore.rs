@@ -7,7 +7,7 @@ use hearth_backup::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, Selection,
     plan_restore, plan_restore_site,
 };
-use hearth_client::{Client, Code, Plan, Result};
+use hearth_client::{Client, Code, Plan, Result, Text};
 
 use super::repository::RepositoryOptions;
 use crate::commands::confirm::{lines, show};
@@ -117,7 +117,7 @@ impl Arguments {
         let preview = plan.preview();
         if self.dry_run {
             let lines = [lines(preview), vec!["nothing was changed".into()]];
-            return Ok(Output::message(lines.concat().join("\n")));
+            return Ok(Output::message(Text::join(lines.concat(), "\n")));
         }
         if preview.destroys.is_empty() {
             show(&preview.steps);

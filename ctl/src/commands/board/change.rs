@@ -234,7 +234,7 @@ pub fn remove(Remove { name, shared }: &Remove) -> Result<Output> {
         let mut done = applied::saving(client, |client| run_plan(client, plan))?;
         if let Some(lab) = files.lab.as_ref().filter(|_| done.complete == Some(true)) {
             lab::remove_board(lab, name).code(Code::Failed)?;
-            done.done = format!("{name} is removed, and switched off");
+            done.done = text!("{name} is removed, and switched off");
         }
         Ok(Output::done(&done))
     })

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use hearth_client::upgrade::{GrowPoolRequest, plan_grow_pool};
-use hearth_client::{Plan as _, Preview, Result};
+use hearth_client::{Plan as _, Preview, Result, Text};
 use hearth_common::report::EXIT_CODES;
 use hearth_pack::Size;
 
@@ -62,7 +62,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
                 disk.display()
             )));
         };
-        return match arguments.accepts(&[growth.step()])? {
+        return match arguments.accepts(&[growth.step().into()])? {
             true => growth.execute().map(Output::displayed),
             false if arguments.dry_run => Ok(dry_run(Preview::step(growth.step()))),
             false => Ok(declined()),
@@ -82,7 +82,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 }
 
 impl Arguments {
-    fn accepts(&self, steps: &[String]) -> Result<bool> {
+    fn accepts(&self, steps: &[Text]) -> Result<bool> {
         if self.dry_run {
             show(steps);
             return Ok(false);

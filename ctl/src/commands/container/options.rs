@@ -184,7 +184,7 @@ impl ContainerEdits {
             .container
             .map_or_else(Vec::new, |it| it.volumes);
         if let Some(unknown) = self.remove_volume.iter().find(|it| !present.contains(it)) {
-            return Err(Code::NotFound.error(format!(
+            return Err(Code::NotFound.error(text!(
                 "{unknown} is not among the `volumes` in `hearth guest show {guest}`"
             )));
         }

@@ -6,7 +6,7 @@ use hearth_client::compose::ComposeProject;
 use hearth_client::edit::is_in_file;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
 use hearth_client::{Client, Result};
-use hearth_common::report::{Answer, EXIT_CODES};
+use hearth_common::report::EXIT_CODES;
 
 use crate::always_waits::AlwaysWaits;
 use crate::commands::execute::confirm_and_run;
@@ -66,7 +66,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     } else {
         "Update it?"
     };
-    let output = |it: &Updated| Answer::new(it.done.clone(), it).into();
+    let output = |it: &Updated| Output::worded(it.done.to_string(), it);
     arguments.target.change(|client| {
         let projects = arguments
             .compose

@@ -26,8 +26,9 @@ pub enum Action {
 pub fn run(action: Action, target: &Target, address: Option<SocketAddr>) -> Result<Output> {
     let source = target.source();
     let Some(key_file) = source.key.clone().filter(|_| is_inside_cluster()) else {
-        return Err(Code::InvalidRequest
-            .error("--in-cluster works only in the guest that `hearth server install` makes"));
+        return Err(Code::InvalidRequest.error(text!(
+            "--in-cluster works only in the guest that `hearth server install` makes"
+        )));
     };
     let server = GuestServer::new(source);
     let done = match action {

@@ -97,7 +97,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 fn identity(view: &ClusterView, name: &str) -> Result<Vec<u8>> {
     let guest = view.guest_named(name)?;
     let no_nic = || {
-        Code::InvalidRequest.error(format!(
+        Code::InvalidRequest.error(text!(
             "guest {name} has no NIC: add a [[guest.nic]], or use `hearth guest console {name}`"
         ))
     };
@@ -121,12 +121,12 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
         let guest = view.guest_named(name)?;
         let record = view.state.guest(guest);
         if record.is_some_and(|it| it.wanted == Wanted::Stopped) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "guest {name} is stopped: `hearth guest start {name}` starts it"
             )));
         }
         if !view.is_owned(guest) {
-            return Ok(vec![format!("waiting for {name} to start")]);
+            return Ok(vec![text!("waiting for {name} to start")]);
         }
         let known = addresses::of_guest(client, view, guest)?;
         let mut candidates: Vec<_> = known.iter().map(|it| it.address).collect();
@@ -156,10 +156,10 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
                 found = Some(route);
                 return Ok(Vec::new());
             }
-            pending.push(format!("waiting for sshd at {address}"));
+            pending.push(text!("waiting for sshd at {address}"));
         }
         if pending.is_empty() {
-            pending.push(format!("waiting for {name} to get an address"));
+            pending.push(text!("waiting for {name} to get an address"));
         }
         Ok(pending)
     })?;
@@ -168,7 +168,7 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
         Waited::Cancelled(items) | Waited::TimedOut(items) => items.join(", "),
     };
     found.ok_or_else(|| {
-        Code::Timeout.error(format!(
+        Code::Timeout.error(text!(
             "gave up {pending}: see `hearth why {name}` and `hearth guest console {name}`"
         ))
     })

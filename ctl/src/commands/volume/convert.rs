@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hearth_client::volumes::convert::{ConvertRequest, confirm_pools};
-use hearth_client::{Preview, Result};
+use hearth_client::{Preview, Result, Text};
 
 use super::operands::existing_disk;
 use crate::always_waits::AlwaysWaits;
@@ -86,7 +86,7 @@ impl Convert {
         let steps = plan.steps()?;
         if self.dry_run {
             show(&steps);
-            let destroys = Vec::new();
+            let (steps, destroys) = (steps.into_iter().map(Text::from).collect(), Vec::new());
             return Ok(dry_run(Preview { steps, destroys }));
         }
         if confirmed(&steps, PROMPT, self.yes)? {

@@ -72,7 +72,7 @@ pub fn usage_error(why: &str) -> ! {
 pub fn existing_disk(disk: &Path) -> Result<&Path> {
     let name = disk.to_str().and_then(VolumeName::new);
     match name.filter(|_| !disk.exists()) {
-        Some(name) => Err(Code::NotFound.error(format!(
+        Some(name) => Err(Code::NotFound.error(text!(
             "there is no disk {name}; on a board of that name, in a running cluster: \
              `hearth volume list`, and `--board {name}` for the other commands"
         ))),

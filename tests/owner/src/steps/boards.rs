@@ -54,15 +54,7 @@ pub fn remove(owner: &mut Owner) -> Outcome {
     let is_possible =
         owner.faults.is_empty() && facts.guests.iter().all(|it| !it.has_pending_changes);
     let line = format!("board remove {name}");
-    // The owner reads the plan, and agrees to lose the kept volumes that it names.
-    let plan = owner.terminal.ask(&format!("{line} --dry-run"));
-    let plan = plan.map(|it| it.to_string());
-    for volume in owner.oracle.kept_volumes(&facts) {
-        let is_unnamed = |plan: &String| !plan.contains(&format!("volume {volume} "));
-        if !plan.as_ref().is_ok_and(is_unnamed) {
-            owner.oracle.give_up(&volume);
-        }
-    }
+    accept_removal(owner, &line);
     let is_removed = owner.request(&line, is_possible)?;
     if !is_removed && !crate::folder::has("board", name) && Facts::read().boards.contains(&board) {
         finish_later(owner, &line)?;
@@ -70,7 +62,27 @@ pub fn remove(owner: &mut Owner) -> Outcome {
     if Facts::read().boards.contains(&board) {
         Rule::RequestsKeepTheirWord.ensure(!is_removed, || format!("{name} is still a member"))?;
         owner.request(&format!("undrain {name}"), false)?;
-    } else {
+    }
+    switch_off_if_removed(owner, board);
+    Ok(())
+}
+
+/// Reads the plan of a `board remove`, and agrees to lose the kept volumes that it names.
+pub fn accept_removal(owner: &mut Owner, line: &str) {
+    let plan = owner.terminal.ask(&format!("{line} --dry-run"));
+    let plan = plan.map(|it| it.to_string());
+    for volume in owner.oracle.kept_volumes(&Facts::read()) {
+        let is_unnamed = |plan: &String| !plan.contains(&format!("volume {volume} "));
+        if !plan.as_ref().is_ok_and(is_unnamed) {
+            owner.oracle.give_up(&volume);
+        }
+    }
+}
+
+/// Also gives the file the numbers of copies that are left.
+pub fn switch_off_if_removed(owner: &mut Owner, board: usize) {
+    let (name, facts) = (BOARD_NAMES[board], Facts::read());
+    if !facts.boards.contains(&board) {
         owner
             .terminal
             .record(format!("{name} is switched off for good"));
@@ -78,7 +90,6 @@ pub fn remove(owner: &mut Owner) -> Outcome {
         owner.faults.retain(|it| it.board != board);
     }
     facts.guests.iter().for_each(|it| note_copies(&it.name));
-    Ok(())
 }
 
 pub fn drain(owner: &mut Owner) -> Outcome {

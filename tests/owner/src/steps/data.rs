@@ -199,8 +199,14 @@ pub fn adopt_foreign_volume(owner: &mut Owner) -> Outcome {
     rack::with(|it| it.boards.put(board, &name, &sector_with(IMAGE_STAMP), 1));
     let table = folder::guest_table(&guest, folder::Source::Empty, 1, false);
     folder::write("guest.toml", &table);
-    let is_refused = owner.terminal.run("guest create guest.toml").is_err();
-    Rule::ForeignVolumesAreLeftAlone.ensure(is_refused, || format!("{guest} has got {name}"))?;
+    let refusal = owner.terminal.run("guest create guest.toml").err();
+    Rule::ForeignVolumesAreLeftAlone
+        .ensure(refusal.is_some(), || format!("{guest} has got {name}"))?;
+    let mut advice = refusal.iter().flat_map(|it| &it.advice);
+    let is_named = advice.any(|it| it.subject.as_ref() == Some(&name));
+    Rule::AdviceLeadsSomewhere.ensure(is_named || !owner.is_calm(), || {
+        format!("{guest} is refused without advice about {name}: {refusal:?}")
+    })?;
     owner.request(&format!("volume adopt {name}"), true)?;
     Rule::ForeignVolumesAreLeftAlone.ensure(stamp_on(board, &name) == Some(IMAGE_STAMP), || {
         format!("{name} has changed on {holder}")

@@ -1,8 +1,8 @@
 //! The kinds of step that a history consists of. A new command needs a row here, or a test fails.
 
-mod boards;
+pub mod boards;
 mod containers;
-mod data;
+pub mod data;
 pub mod ephemeral;
 pub mod events;
 pub mod guests;

@@ -236,7 +236,7 @@ pub fn becomes_well(cluster: &Cluster) {
 fn accept_single_copies(cluster: &Cluster) {
     let status: Value = serde_json::from_str(&json(cluster, "status")).unwrap_or_default();
     let advice = status["advice"].as_array().into_iter().flatten();
-    for advice in advice.filter(|it| it["action"] == "keep_one_copy") {
+    for advice in advice.filter(|it| it["action"] == "volume_copies" && it["operands"][0] == "1") {
         cluster.good(&["volume", "copies", text(advice, "subject"), "1"]);
     }
 }

@@ -10,7 +10,7 @@ use cluster_proto::placement::{
 use cluster_proto::wire::note::Note;
 
 use super::ClusterView;
-use crate::{ActionId, Advice, Client, Code, Result};
+use crate::{Advice, Client, Code, Result, Text};
 
 /// The timers of an absent board, in milliseconds.
 #[derive(Default)]
@@ -98,31 +98,35 @@ impl ClusterView {
     }
 
     /// What an operator must do first if `board` is lost while its failover is off, since nothing releases its guests.
-    pub(crate) fn arm_advice(&self, board: BoardId) -> Option<String> {
+    pub(crate) fn arm_advice(&self, board: BoardId) -> Option<Text> {
         let name = self.board_name(board);
         let arm = self.how_to_arm(board);
         (self.is_disarmed(board) && !self.is_heard(board))
-            .then(|| format!("Failover is off: if {name} is lost, {arm} releases its guests"))
+            .then(|| text!("Failover is off: if {name} is lost, {arm} releases its guests"))
+    }
+
+    /// True if a board has joined, and has not been fenced since.
+    pub(crate) fn is_member(&self, board: BoardId) -> bool {
+        self.state.tenure(board).0 != 0
     }
 
     /// What turns failover on again for `board`.
     pub(crate) fn how_to_arm(&self, board: BoardId) -> Advice {
-        let name = self.board_name(board);
-        Advice::new(
-            ActionId::Arm,
-            (!self.state.disarmed).then_some(name.as_str()),
-        )
+        match self.state.disarmed {
+            true => advice!("hearth arm"),
+            false => advice!("hearth arm {}", self.board_name(board)),
+        }
     }
 
     /// Describes a guest that is paused on an absent board, and has not failed over yet because the cluster waits.
-    pub(crate) fn failover_wait(&self, id: GuestId) -> Option<String> {
+    pub(crate) fn failover_wait(&self, id: GuestId) -> Option<Text> {
         let owner = self.owner(id)?;
         let is_fenced = self.state.awaits_board(id);
         if !is_fenced && self.grace_left_s(owner).is_none() {
             return None;
         }
         let (name, board) = (self.guest_name(id), self.board_name(owner));
-        let paused = format!("paused until {board} returns");
+        let paused = text!("paused until {board} returns");
         if self.is_disarmed(owner) || self.leader.is_none() {
             return Some(paused);
         }
@@ -131,7 +135,7 @@ impl ClusterView {
                 Some(_) => "its local volume is there",
                 None => "no other board can run it",
             };
-            return Some(format!(
+            return Some(text!(
                 "{paused}, since {why}. If {board} is lost, `hearth guest stop {name}` ends the wait"
             ));
         }
@@ -144,15 +148,15 @@ impl ClusterView {
             left_ms if left_ms >= absence.grace_ms => (left_ms, "failover_delay"),
             _ => (absence.grace_ms, "rejoin_grace"),
         };
-        let text = format!(
+        let text = text!(
             "{paused}, for at most {} s more (`{setting}`)",
             left_ms.div_ceil(1_000)
         );
         // A guest that can start nowhere else would lose its memory for nothing.
         Some(match is_fenced && fits_elsewhere(&self.state, id, owner) {
-            true => format!(
-                "{text}. `hearth guest restart {name}` gives up its memory and ends the wait"
-            ),
+            true => {
+                text!("{text}. `hearth guest restart {name}` gives up its memory and ends the wait")
+            }
             false => text,
         })
     }
@@ -160,7 +164,7 @@ impl ClusterView {
     /// Refuses an operation that the guest's board has to carry out, while the guest waits for that board.
     pub(crate) fn refuse_if_waiting(&self, id: GuestId) -> Result<()> {
         self.failover_wait(id).map_or(Ok(()), |wait| {
-            Err(Code::Busy.error(format!("{} is {wait}", self.guest_name(id))))
+            Err(Code::Busy.error(text!("{} is {wait}", self.guest_name(id))))
         })
     }
 

@@ -497,7 +497,7 @@ impl Client {
                 &without_seed.join(", "),
             ));
         }
-        Code::Unreachable.error(format!(
+        Code::Unreachable.error(text!(
             "no board of cluster {} answers (tried {}). Are the boards on, is this machine on their network, and were \
              they packed with this key? `hearth up` starts a lab, and `hearth lab restart BOARD` a board that was killed",
             self.outline.cluster,
@@ -506,7 +506,7 @@ impl Client {
     }
 
     fn unanswered_order(&self) -> Error {
-        Code::Timeout.error(format!(
+        Code::Timeout.error(text!(
             "no answer from {}. The request may still have taken effect: check `hearth events` before you repeat the \
              command",
             self.asked()

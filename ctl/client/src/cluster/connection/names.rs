@@ -6,7 +6,7 @@ use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::{EventKind, Group, Guest, Name, Service};
 
 use crate::cluster::words;
-use crate::{ClusterView, Code, Error, Result};
+use crate::{ClusterView, Code, Error, Result, Text};
 
 impl ClusterView {
     /// The name of a board, also of one that was removed.
@@ -26,8 +26,8 @@ impl ClusterView {
     }
 
     /// Describes a placement verdict in a sentence that starts with the board's name.
-    pub fn verdict_text(&self, board: BoardId, verdict: &Verdict) -> String {
-        format!(
+    pub fn verdict_text(&self, board: BoardId, verdict: &Verdict) -> Text {
+        text!(
             "{} {}",
             self.board_name(board),
             self.verdict_phrase(board, verdict)
@@ -35,7 +35,7 @@ impl ClusterView {
     }
 
     /// The same without the board's name.
-    pub(crate) fn verdict_phrase(&self, board: BoardId, verdict: &Verdict) -> String {
+    pub(crate) fn verdict_phrase(&self, board: BoardId, verdict: &Verdict) -> Text {
         match verdict {
             Verdict::Out if self.is_heard(board) => "has not joined the cluster yet".into(),
             Verdict::Out => "is offline".into(),
@@ -57,12 +57,12 @@ impl ClusterView {
     /// The error for an unknown guest, which lists the known ones.
     pub fn no_guest(&self, name: &str) -> Error {
         if self.state.group_named(name).is_some() {
-            return Code::NotFound.error(format!(
+            return Code::NotFound.error(text!(
                 "{name} is a group, not a guest: `hearth group {name}` lists its members"
             ));
         }
         if self.state.boards().any(|it| it.1.name == name) {
-            let why = format!("{name} is a board, not a guest: `hearth status` shows how it is");
+            let why = text!("{name} is a board, not a guest: `hearth status` shows how it is");
             return Code::NotFound.error(why);
         }
         let names: Vec<_> = self.visible_guests().map(|it| it.1.name.as_str()).collect();

@@ -157,7 +157,7 @@ impl Client {
                 .find(&board.name)
                 .is_some_and(|it| it != number)
             {
-                return Err(Code::Configuration.error(format!(
+                return Err(Code::Configuration.error(text!(
                     "cluster.lock is missing, and without it {} would be taken for another board. Put it back, or \
                      have `hearth apply --dry-run` rebuild it",
                     board.name

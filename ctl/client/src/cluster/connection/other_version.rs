@@ -51,7 +51,7 @@ impl Client {
     }
 
     pub(super) fn unconvertible_state(&self, board: BoardId) -> Error {
-        Code::Unsupported.error(format!(
+        Code::Unsupported.error(text!(
             "this release cannot convert the cluster state that {} shows. Stay with 0.3.0, and report this with that \
              tool's `hearth report`",
             self.board_name(board)
@@ -79,13 +79,15 @@ impl Client {
         let (age, remedy) = match version < VERSION {
             true => (
                 "an earlier",
-                "`hearth upgrade` converts boards of 0.3.0 that boot from SD cards. Otherwise shut the cluster down \
-                 with that release's tool, and upgrade all boards with `hearth flash --update`, or a lab with \
-                 `hearth up`",
+                text!(
+                    "`hearth upgrade` converts boards of 0.3.0 that boot from SD cards. Otherwise shut the cluster \
+                     down with that release's tool, and upgrade all boards with `hearth flash --update`, or a lab with \
+                 `hearth up`"
+                ),
             ),
-            false => ("a later", "Install that release's tool"),
+            false => ("a later", "Install that release's tool".into()),
         };
-        Some(Code::Unsupported.error(format!(
+        Some(Code::Unsupported.error(text!(
             "{name} runs {age} release: it speaks protocol version {version}, and this tool {VERSION}. {remedy}"
         )))
     }

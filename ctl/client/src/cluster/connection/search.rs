@@ -59,11 +59,11 @@ impl Client {
             self.config.addresses[board.at()] = Some(LINK);
             let (name, configured, found) = (self.board_name(board), configured.ip(), found.ip());
             self.note(match configured == found {
-                true => format!(
+                true => text!(
                     "{name} is on this machine's link, but its address {found} cannot be reached. If the network has \
                      changed, `hearth renumber` moves the cluster there"
                 ),
-                false => format!("{name} does not answer at {configured}, but was found at {found}"),
+                false => text!("{name} does not answer at {configured}, but was found at {found}"),
             });
         }
         Ok(true)

@@ -15,7 +15,7 @@ use hearth_convert::client::StateReader;
 use hearth_pack::FullClusterState;
 
 use super::{Response, TIMEOUT};
-use crate::{Client, Code, Result};
+use crate::{Client, Code, Result, Text};
 
 /// How often a read of the cluster state starts over because the state has changed between its pages.
 const MAX_READ_ATTEMPTS: usize = 50;
@@ -153,15 +153,15 @@ impl ClusterView {
     }
 
     /// What to do about a guest that has to run for a request, and does not.
-    pub(crate) fn start_advice(&self, id: GuestId) -> String {
+    pub(crate) fn start_advice(&self, id: GuestId) -> Text {
         let name = self.guest_name(id);
         match self
             .state
             .guest(id)
             .is_some_and(|it| it.wanted == Wanted::Running)
         {
-            true => format!("`hearth why {name}` says what it waits for"),
-            false => format!("`hearth guest start {name}` starts it"),
+            true => text!("`hearth why {name}` says what it waits for"),
+            false => text!("`hearth guest start {name}` starts it"),
         }
     }
 

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::clock::rfc3339;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// An alert of a board.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -99,12 +99,12 @@ pub(crate) fn waiting_resyncs(
     client: &mut Client,
     view: &ClusterView,
     boards: BoardSet,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     let alerts = ask_each(client, view, boards)?;
     let waiting = alerts
         .iter()
         .filter(|it| it.kind == "resync_waits" && it.cleared.is_none());
-    Ok(waiting.map(Alert::to_string).collect())
+    Ok(waiting.map(|it| it.to_string().into()).collect())
 }
 
 fn ask_each(client: &mut Client, view: &ClusterView, boards: BoardSet) -> Result<Vec<Alert>> {

@@ -19,7 +19,7 @@ use crate::base::ids::TroubleId;
 use crate::base::ids::identifiers;
 use crate::base::trouble::Trouble;
 use crate::operations::replicas::names_of;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 identifiers! {
     /// What is damaged.
@@ -153,14 +153,15 @@ impl Damage {
     }
 
     /// What to do about it while it is unrepaired.
-    fn advice(&self) -> String {
+    fn advice(&self) -> Text {
         match self.subject {
             DamageSubject::Blocks => self.advice_for_blocks(),
             DamageSubject::TableCopy => "the other copy is in use; replace the disk".into(),
             DamageSubject::Table => {
-                "the board uses none of its volumes; switch it off and see `hearth volume \
+                text!(
+                    "the board uses none of its volumes; switch it off and see `hearth volume \
              repair-table --help`, or replace the disk"
-                    .into()
+                )
             }
             DamageSubject::Journal => {
                 "the board forgets its votes when it reboots; replace the disk".into()
@@ -169,41 +170,41 @@ impl Damage {
         }
     }
 
-    fn advice_for_blocks(&self) -> String {
+    fn advice_for_blocks(&self) -> Text {
         let (listed, board) = (self.volume.as_deref().unwrap_or_default(), &self.board);
         let (volume, snapshot) = listed
             .split_once('@')
             .map_or((listed, None), |it| (it.0, Some(it.1)));
         let last_resort = match (self.guest.as_deref(), snapshot) {
-            (_, Some(template)) if volume.is_empty() => format!(
+            (_, Some(template)) if volume.is_empty() => text!(
                 "the template is damaged: `hearth image delete {template}` removes it, and `hearth image add {template} \
                  FILE` adds it again"
             ),
             _ if VolumeName::new(volume).is_none() => return "replace the disk".into(),
             // The board has had to cut the name short.
             (Some(guest), Some(_)) if listed.len() == LABEL_BYTES => {
-                format!("delete that snapshot (`hearth guest snapshot {guest} --list`)")
+                text!("delete that snapshot (`hearth guest snapshot {guest} --list`)")
             }
-            (Some(guest), Some(snapshot)) => format!(
+            (Some(guest), Some(snapshot)) => text!(
                 "the damage is in a snapshot, which `hearth guest snapshot {guest} {snapshot} --delete` deletes"
             ),
             (Some(guest), None) if self.has_backup => {
-                format!("`hearth backup restore {guest}` returns to the last backup")
+                text!("`hearth backup restore {guest}` returns to the last backup")
             }
-            (Some(guest), None) => format!(
+            (Some(guest), None) => text!(
                 "{guest} gets an error there until it overwrites that. To save the rest, run `hearth guest stop {guest} \
                  --wait`, and then `hearth volume export {volume} FILE --salvage`"
             ),
-            (None, _) => format!(
+            (None, _) => text!(
                 "no guest has the volume: `hearth volume export {volume} FILE --salvage --board {board}` saves the \
                  rest, and `hearth volume remove {volume} --board {board}` removes it"
             ),
         };
         match self.replicated {
-            true => format!(
+            true => text!(
                 "`hearth volume check {volume}` repairs it if another copy is good; otherwise {last_resort}"
             ),
-            false => format!("there is no other copy; {last_resort}"),
+            false => text!("there is no other copy; {last_resort}"),
         }
     }
 }
@@ -272,7 +273,7 @@ pub(crate) fn of_guest(
     client: &mut Client,
     view: &ClusterView,
     guest: GuestId,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     if names_of(&view.state, guest).is_empty() {
         return Ok(Vec::new());
     }
@@ -283,7 +284,7 @@ pub(crate) fn of_guest(
     let its = findings.filter(|it| it.is_unrepaired() && it.guest == name);
     Ok(its
         .take(MAX_LISTED)
-        .map(|it| format!("{it}: {}", it.advice()))
+        .map(|it| text!("{it}: {}", it.advice()))
         .collect())
 }
 
@@ -310,12 +311,12 @@ impl BoardDamage {
         let mut lines: Vec<_> = shown
             .map(|it| Trouble {
                 volume: it.volume.clone(),
-                ..TroubleId::DiskDamage.with(format!("{it}: {}", it.advice()))
+                ..TroubleId::DiskDamage.with(text!("{it}: {}", it.advice()))
             })
             .collect();
         if unrepaired.len() > MAX_LISTED {
             let all = unrepaired.len();
-            lines.push(TroubleId::DiskDamage.with(format!(
+            lines.push(TroubleId::DiskDamage.with(text!(
                 "{board} has unrepaired damage in {all} places: `hearth events` lists them"
             )));
         }

@@ -15,7 +15,7 @@ use crate::operations::guests::stopping;
 use crate::operations::migrate::progress::{self, MigrationProgress};
 use crate::operations::protection::obstacles;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Text, Wait, Waited};
 
 /// Moves all guests off a board, and keeps others away.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -54,28 +54,28 @@ pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPl
 }
 
 /// Says what becomes of the guests of a silent board when its rejoin grace is ended.
-fn add_failovers(steps: &mut Vec<String>, view: &ClusterView, board: BoardId) -> Vec<Loss> {
+fn add_failovers(steps: &mut Vec<Text>, view: &ClusterView, board: BoardId) -> Vec<Loss> {
     let mut losses = Vec::new();
-    steps.push(format!(
+    steps.push(text!(
         "stop waiting for {} (`rejoin_grace`)",
         view.board_name(board)
     ));
     for (id, _, guest) in view.state.owned_by(board) {
         let name = &guest.name;
         if view.has_ready_standby(id) {
-            steps.push(format!("{name} resumes on its standby"));
+            steps.push(text!("{name} resumes on its standby"));
         } else if view.has_nowhere_to_go(id) && view.state.is_live(id) {
-            steps.push(format!(
+            steps.push(text!(
                 "{name} goes on waiting, since no other board can run it"
             ));
         } else if view.waits_beyond_grace(id) {
-            steps.push(format!("{name} goes on waiting (`failover_delay`)"));
+            steps.push(text!("{name} goes on waiting (`failover_delay`)"));
         } else {
             let then = match view.has_nowhere_to_go(id) {
                 true => "no other board can run it",
                 false => "reboots on another board",
             };
-            let text = format!("{name} loses its memory, and {then}");
+            let text = text!("{name} loses its memory, and {then}");
             losses.push(Loss::new(LossKind::Memory, name, text));
         }
     }
@@ -100,7 +100,7 @@ impl Request for Drain {
                 Code::NoLeader.error("the cluster has no leader just now: repeat the command")
             );
         }
-        let (mut steps, mut losses) = (vec![format!("drain {}", self.request.board)], Vec::new());
+        let (mut steps, mut losses) = (vec![text!("drain {}", self.request.board)], Vec::new());
         match ends_grace {
             true => losses = add_failovers(&mut steps, &view, board),
             false => steps.extend(remaining_guests(&view, board)),
@@ -127,7 +127,7 @@ impl Request for Drain {
             client.end_grace(board)?;
         }
         if !wait.waits() {
-            return Ok(Done::new(format!(
+            return Ok(Done::new(text!(
                 "guests leave {name}; `hearth drain {name} --wait` waits for them"
             )));
         }
@@ -147,21 +147,21 @@ impl Request for Drain {
             pending
         })?;
         if is_undrained {
-            let done = format!("{name} was undrained before it was empty: guests may run on it");
+            let done = text!("{name} was undrained before it was empty: guests may run on it");
             return Ok(Done {
                 complete: Some(false),
                 ..Done::new(done)
             });
         }
         let incomplete = match waited {
-            Waited::Cancelled(_) => format!(
+            Waited::Cancelled(_) => text!(
                 "{name} is still being drained; `hearth undrain {name}` takes it back. Still there:"
             ),
-            _ => format!("{name} is not empty yet, and is still being drained:"),
+            _ => text!("{name} is not empty yet, and is still being drained:"),
         };
         Ok(Done::after(
             waited,
-            format!("{name} is drained: no guest is on it"),
+            text!("{name} is drained: no guest is on it"),
             incomplete,
         ))
     }
@@ -206,12 +206,12 @@ pub(crate) fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
 }
 
 /// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
-pub(crate) fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+pub(crate) fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<Text> {
     [remaining_guests(view, board), remaining_duties(view, board)].concat()
 }
 
 /// What keeps `board` from being removed. The guests of a fenced board do not, since its removal ends their wait.
-pub(crate) fn removal_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+pub(crate) fn removal_blockers(view: &ClusterView, board: BoardId) -> Vec<Text> {
     match view.state.tenure(board).0 {
         0 => remaining_duties(view, board),
         _ => shutdown_blockers(view, board),
@@ -219,7 +219,7 @@ pub(crate) fn removal_blockers(view: &ClusterView, board: BoardId) -> Vec<String
 }
 
 /// The service addresses that `board` is handing over, and the voters that it has to wait for.
-fn remaining_duties(view: &ClusterView, board: BoardId) -> Vec<String> {
+fn remaining_duties(view: &ClusterView, board: BoardId) -> Vec<Text> {
     // The drain itself revokes the board's addresses, unless no other board could take them.
     let revoked = view
         .state
@@ -227,7 +227,7 @@ fn remaining_duties(view: &ClusterView, board: BoardId) -> Vec<String> {
         .iter()
         .filter(|it| it.board == board && it.revoked.is_some());
     let mut left = Vec::from_iter(revoked.map(|it| {
-        format!(
+        text!(
             "the service address {} is leaving",
             Ipv4Addr::from(it.address)
         )
@@ -237,7 +237,7 @@ fn remaining_duties(view: &ClusterView, board: BoardId) -> Vec<String> {
 }
 
 /// Which guests are still on `board`, and what each waits for.
-pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
+pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<Text> {
     let leaving = |phase: Phase| phase == Phase::Leaving;
     let goes = |guest: &Guest| leaving(guest.phase) || guest.moving.is_some();
     let one_leaves = view
@@ -247,49 +247,47 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
     let why = |(id, _, guest): (_, _, &Guest)| {
         let name = &guest.name;
         if let Some(advice) = view.arm_advice(board) {
-            return format!("{name} stays. {advice}");
+            return text!("{name} stays. {advice}");
         }
         if let Some(wait) = view.failover_wait(id) {
-            return format!("{name} is {wait}");
+            return text!("{name} is {wait}");
         }
         if leaving(guest.phase) {
-            return format!("{name} is leaving");
+            return text!("{name} is leaving");
         }
         if let Some(order) = &guest.moving {
             let to = view.board_name(order.to);
-            let moves = format!("{name} is migrating to {to}");
+            let moves = text!("{name} is migrating to {to}");
             return progress::with_progress(moves, &MigrationProgress::of(view, id));
         }
         if let Some(progress) = stopping::progress(view, id) {
             return progress;
         }
         if guest.phase == Phase::Starting {
-            return format!("{name} is starting, and leaves then");
+            return text!("{name} is starting, and leaves then");
         }
         if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
             let holder = view.board_name(holder);
-            return format!(
+            return text!(
                 "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
             );
         }
         if placement::awaits_first_use(&view.state, id) {
-            return format!(
+            return text!(
                 "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It \
                  leaves once it has"
             );
         }
         if !placement::fits_elsewhere(&view.state, id, board) {
-            return format!("{name} stays: no other board can run it (`hearth why {name}`)");
+            return text!("{name} stays: no other board can run it (`hearth why {name}`)");
         }
         if one_leaves {
-            format!("{name} waits for its turn")
+            text!("{name} waits for its turn")
         } else if guest.stays > 0 {
             let why = words::abort_reason(guest.stay);
-            format!(
-                "{name} waits for another attempt: the last migration was aborted, because {why}"
-            )
+            text!("{name} waits for another attempt: the last migration was aborted, because {why}")
         } else {
-            format!("{name} is about to leave")
+            text!("{name} is about to leave")
         }
     };
     view.state.owned_by(board).map(why).collect()
@@ -297,11 +295,11 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
 
 /// Lists the voters that have rebooted and are about to regain their vote. Switching off another board before that
 /// could cost the quorum.
-fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
+fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<Text> {
     let storage_of = |voter: BoardId| Some(view.report(voter)?.status.memory);
     let waits = waiting_for_votes(&view.state.membership, board, storage_of);
     waits
-        .map(|voter| format!("{} gets its vote back first", view.board_name(voter)))
+        .map(|voter| text!("{} gets its vote back first", view.board_name(voter)))
         .collect()
 }
 

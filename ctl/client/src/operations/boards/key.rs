@@ -19,7 +19,7 @@ const NOTHING_TO_DO: &str = "there is no former key: nothing to do";
 pub fn replace_missing(source: &ConfigSource) -> Result<Option<Done>> {
     let file = source.key_file(&source.outline()?);
     Ok(secret::read_or_make(&file)?.made.then(|| {
-        Done::new(format!(
+        Done::new(text!(
             "{} was missing, and is new. Existing boards do not accept it until you rewrite their SD cards with \
              `hearth flash --update`, or restart their lab",
             file.display()
@@ -33,7 +33,7 @@ pub fn replace_missing(source: &ConfigSource) -> Result<Option<Done>> {
 /// A rotation is already in progress, or the files cannot be written.
 pub fn renew(config: &ClusterConfig) -> Result<Done> {
     secret::renew(&config.key_file)?;
-    Ok(Done::new(format!(
+    Ok(Done::new(text!(
         "{} is new. `hearth upgrade` repacks all boards, one after another; `hearth status` says who is missing",
         config.key_file.display()
     )))
@@ -59,7 +59,7 @@ impl FinishRotation {
         let steps = boards
             .iter()
             .map(|it| format!("lock {it} out until it is repacked"));
-        let text = "the former key is removed".into();
+        let text = "the former key is removed";
         Effects::steps(steps).losing([Loss::new(LossKind::File, "the former key", text)])
     }
 }
@@ -74,7 +74,7 @@ fn digest(key: Option<[u8; 32]>) -> Option<[u8; 32]> {
 /// A board or witness does not answer under the new key, unless `force` accepts that it is locked out.
 pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
     match client.without_new_key()? {
-        Some(silent) if !silent.is_empty() && !force => Err(Code::Unreachable.error(format!(
+        Some(silent) if !silent.is_empty() && !force => Err(Code::Unreachable.error(text!(
             "{}: no answer under the new key. Run `hearth upgrade` first, which repacks and restarts boards; --force \
              leaves them outside until then",
             silent.join(", ")
@@ -129,8 +129,9 @@ impl Request for FinishRotation {
         let is_retired = is_replaced && retire(client, tag)?;
         if is_replaced && !is_retired {
             client.note(
-                "no quorum of voters has the new key, so a board may accept the former one until `hearth upgrade` or \
-                 `hearth flash --update` has repacked it",
+                text!(
+                    "no quorum of voters has the new key, so a board may accept the former one until `hearth upgrade` \
+                     or `hearth flash --update` has repacked it"),
             );
         }
         let is_removed = secret::forget_former(&client.config().key_file)?;

@@ -7,13 +7,13 @@ use cluster_proto::wire::message::Paths;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterView;
+use crate::{ClusterView, Text};
 
 /// The connectivity between boards.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Links {
     /// The faults, in words.
-    pub faults: Vec<String>,
+    pub faults: Vec<Text>,
     /// For each board that has answered, whether it hears each of the others.
     pub hears: BTreeMap<String, BTreeMap<String, bool>>,
     /// For each board on the cluster's own link that answered: by which networks it hears the others there: `both`,
@@ -46,7 +46,7 @@ impl Links {
         for (at, &one) in boards.iter().enumerate() {
             for &other in &boards[at + 1..] {
                 let fault = fault(view, one, other);
-                links.faults.extend(fault);
+                links.faults.extend(fault.map(Text::from));
             }
         }
         links
@@ -105,14 +105,14 @@ impl PathTable {
     }
 
     /// Describes each fault once, at the widest scope that explains it: a whole network, a board, or a pair of boards.
-    fn faults(&self, view: &ClusterView) -> Vec<String> {
+    fn faults(&self, view: &ClusterView) -> Vec<Text> {
         [Paths::Link, Paths::Network]
             .into_iter()
             .flat_map(|paths| self.faults_of(view, paths))
             .collect()
     }
 
-    fn faults_of(&self, view: &ClusterView, paths: Paths) -> Vec<String> {
+    fn faults_of(&self, view: &ClusterView, paths: Paths) -> Vec<Text> {
         let name = |board| view.board_name(board);
         if Self::all(self.0.iter().map(|it| it.2), paths) {
             return vec![match paths {
@@ -134,16 +134,16 @@ impl PathTable {
         let pairs = pairs.map(|(from, other, _)| {
             let (from, other) = (name(*from), name(*other));
             match paths {
-                Paths::Link => format!("{from} hears {other} only on the cluster link"),
-                _ => format!("{from} hears {other} only on the network, not on the cluster link"),
+                Paths::Link => text!("{from} hears {other} only on the cluster link"),
+                _ => text!("{from} hears {other} only on the network, not on the cluster link"),
             }
         });
         let whole = boards.iter().map(|board| match (paths, name(*board)) {
-            (Paths::Link, name) => format!(
+            (Paths::Link, name) => text!(
                 "{name} is cut off from the network, so its guests are unreachable. `hearth drain {name}` moves them \
                  over the cluster link"
             ),
-            (_, name) => format!(
+            (_, name) => text!(
                 "{name} is cut off from the cluster link. Check its second NIC and that cable"
             ),
         });
@@ -158,12 +158,12 @@ impl PathTable {
 }
 
 /// Warns that a board's guests are unreachable, if its peers hear it on the dedicated cluster link only.
-pub(crate) fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<String> {
+pub(crate) fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<Text> {
     let boards: Vec<_> = view.state.boards().map(|(id, _)| id).collect();
     let is_heard_only_by = PathTable::of(view, &boards).is_heard_only_by(board, Paths::Link);
     let name = view.board_name(board);
     is_heard_only_by.then(|| {
-        format!(
+        text!(
             "its board, {name}, is cut off from the network, so the guest is unreachable. `hearth migrate` moves it \
              over the cluster link"
         )
@@ -179,7 +179,7 @@ mod tests {
     use crate::testing::{ALPHA, BETA, GAMMA, Scene};
 
     /// The faults, and the warning for `beta`, if `paths` gives the networks on which one board hears another.
-    fn faults_with(paths: impl Fn(BoardId, BoardId) -> Paths) -> (Vec<String>, Option<String>) {
+    fn faults_with(paths: impl Fn(BoardId, BoardId) -> Paths) -> (Vec<Text>, Option<Text>) {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         for from in [ALPHA, BETA, GAMMA] {

@@ -174,7 +174,7 @@ impl LogReader {
     pub fn new(client: &Client, name: &str) -> Result<Self> {
         let board = client.board(name)?;
         if client.outline.boards[board.at()].witness {
-            return Err(Code::InvalidRequest.error(format!(
+            return Err(Code::InvalidRequest.error(text!(
                 "{name} is a witness, and keeps no log: see what `hearth witness` prints on its machine"
             )));
         }

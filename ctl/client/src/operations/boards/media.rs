@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::diagnostics::{SILENCE_TIMEOUT, unreachable};
 use crate::base::ids::identifiers;
-use crate::{Client, Code, Result, WithCode as _};
+use crate::{Client, Code, Result, Text, WithCode as _};
 
 /// The name of a board's SD card.
 pub(crate) const CARD: &str = "card";
@@ -107,7 +107,7 @@ pub struct AttachedDisks {
     /// Why USB does not work.
     pub usb_error: Option<String>,
     /// What the operator can do with these disks.
-    pub notes: Vec<String>,
+    pub notes: Vec<Text>,
 }
 
 impl AttachedDisks {
@@ -124,7 +124,7 @@ impl AttachedDisks {
     }
 
     /// All advice, from the harmless to the destructive.
-    pub(crate) fn advice(&self) -> Vec<String> {
+    pub(crate) fn advice(&self) -> Vec<Text> {
         let mut disks = Vec::from_iter(&self.disks);
         disks.sort_by_key(|it| match it.role {
             DiskUse::Own => 0,
@@ -137,17 +137,17 @@ impl AttachedDisks {
     }
 
     /// How a board that lacks its USB disk gets it back without a command.
-    fn reconnect_note(&self) -> Option<String> {
+    fn reconnect_note(&self) -> Option<Text> {
         let board = &self.board;
         let mut usb = self.disks.iter().filter(|it| it.name != CARD);
         match usb.find(|it| it.role == DiskUse::Own) {
-            Some(disk) => Some(format!(
+            Some(disk) => Some(text!(
                 "if {} was unplugged or came late, no command is needed: {board} takes it back by \
                  itself, provided that the adapter is the same",
                 disk.name
             )),
             None if self.disks.is_empty() || self.has_card() && self.in_use().is_none() => {
-                Some(format!(
+                Some(text!(
                     "the USB disk with the volumes of {board} is missing. Plug it in, check its cable and power, and \
                  repeat this command"
                 ))
@@ -157,9 +157,9 @@ impl AttachedDisks {
     }
 
     /// The command that fits a disk, and what it does.
-    pub(crate) fn advise(&self, disk: &AttachedDisk) -> Option<String> {
+    pub(crate) fn advise(&self, disk: &AttachedDisk) -> Option<Text> {
         if let Some(owner) = &disk.belongs_to {
-            return Some(format!(
+            return Some(text!(
                 "{} has the volumes of {owner}: attach it to {owner} again, and switch both boards off and on",
                 disk.name
             ));
@@ -167,29 +167,31 @@ impl AttachedDisks {
         let fits = disk.name != CARD && self.needed_bytes.is_some_and(|it| it <= disk.bytes);
         let (option, effect) = match disk.role {
             DiskUse::Own => (
-                "",
+                None,
                 "restarts the board with its disk. If its volumes stay unreadable, add --empty --erase to destroy them",
             ),
             DiskUse::InUse | DiskUse::Extents | DiskUse::Unusable => return None,
             _ if !self.has_card() => return None,
             DiskUse::Pool if self.in_use().is_some_and(|it| it.name != CARD) => return None,
             DiskUse::Pool => (
-                " --adopt",
+                Some("--adopt"),
                 "uses the volumes on that disk instead of the present ones. They may be outdated, for example if \
                  the disk was given up with --empty",
             ),
-            _ if fits => ("", "erases that disk, and moves the board's volumes there"),
+            _ if fits => (
+                None,
+                "erases that disk, and moves the board's volumes there",
+            ),
             _ if self.in_use().is_some() => return None,
             _ => (
-                " --empty",
+                Some("--empty"),
                 "gives up all volumes on the board's previous USB disk, and starts without any. Use it only if that \
                  disk is beyond repair",
             ),
         };
-        Some(format!(
-            "`hearth board use-disk {} {}{option}` {effect}",
-            self.board, disk.name
-        ))
+        let command = advice!("hearth board use-disk {} {}", self.board, disk.name);
+        let command = command.with_flag(option.unwrap_or_default(), option.is_some());
+        Some(text!("{command} {effect}"))
     }
 }
 
@@ -284,7 +286,7 @@ pub fn attached_disks(client: &mut Client, name: &str) -> Result<AttachedDisks> 
             _ => meter.status(format!("{name} looks for disks")),
         }
     }
-    Err(Code::Timeout.error(format!(
+    Err(Code::Timeout.error(text!(
         "a USB device of {name} does not answer: unplug it, and try again"
     )))
 }

@@ -5,8 +5,8 @@ use cluster_proto::wire::note::Note;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterView;
 use crate::cluster::words::listed;
+use crate::{ClusterView, Text};
 
 /// The number of voters, and how many are present.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -56,7 +56,7 @@ pub(crate) fn quorum(view: &ClusterView) -> Quorum {
 }
 
 /// Explains why the board with the newest cluster state does not re-form the cluster by itself, if it reports a reason.
-pub(crate) fn blocked_return(view: &ClusterView) -> Option<String> {
+pub(crate) fn blocked_return(view: &ClusterView) -> Option<Text> {
     let (newest, unheard, newer) = view.state.board_set().iter().find_map(|board| {
         view.report(board)?
             .notes
@@ -69,14 +69,14 @@ pub(crate) fn blocked_return(view: &ClusterView) -> Option<String> {
     let name = |board: BoardId| view.board_name(board);
     let names = |boards: BoardSet| listed(&boards.iter().map(name).collect::<Vec<_>>(), "and");
     let newest = name(newest);
-    let reform = format!("`hearth reform {newest}` continues from the state on {newest}");
+    let reform = text!("`hearth reform {newest}` continues from the state on {newest}");
     Some(match newer.is_empty() {
-        true => format!(
+        true => text!(
             "too few voters still have the cluster state, and {newest} waits to hear {0}, where a newer one may be. \
              Switch on or reconnect {0}; if no other part of the cluster runs, {reform}",
             names(unheard)
         ),
-        false => format!(
+        false => text!(
             "the cluster state on {newest} is older than the package of {}, so the cluster may have continued \
              without {newest}. Reconnect any boards that are cut off; if no other part of the cluster runs, {reform}, \
              and `hearth apply` brings that up to date",

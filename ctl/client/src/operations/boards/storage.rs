@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 use super::disk_io::DiskIo;
 use crate::base::ids::FormatId;
 use crate::operations::volumes::catalog::disk_report;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Phrase, Result, Text};
 
 /// A pool is reported as nearly full when this share of it is used or reserved.
 const NEARLY_FULL_PERCENT: u8 = 80;
 /// From this share on, it is about to stop its guests.
 const FULL_PERCENT: u8 = 95;
-pub(crate) const FREE_SPACE_ADVICE: &str = "delete snapshots or volumes (`hearth volume list`)";
+pub(crate) static FREE_SPACE_ADVICE: Phrase =
+    Phrase::new(|| text!("delete snapshots or volumes (`hearth volume list`)"));
 
 /// The state of a board's disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -95,7 +96,7 @@ impl BoardStorage {
     }
 
     /// What the pool of `board` means for a guest with volumes in it.
-    pub(crate) fn guest_notes(&self, board: &str, guest: &str) -> Vec<String> {
+    pub(crate) fn guest_notes(&self, board: &str, guest: &str) -> Vec<Text> {
         match self.waiting.iter().any(|it| it == guest) {
             true => vec![waiting_text(board)],
             false => self.pool_notes(board),
@@ -103,9 +104,9 @@ impl BoardStorage {
     }
 
     /// What the operator should know about the pool of `board`.
-    pub(crate) fn pool_notes(&self, board: &str) -> Vec<String> {
+    pub(crate) fn pool_notes(&self, board: &str) -> Vec<Text> {
         let full = self.nearly_full.then(|| {
-            format!(
+            text!(
                 "the pool of {board} is {} % full, with {} left for thin volumes and snapshots: {FREE_SPACE_ADVICE}, \
                  or run `fstrim` in its guests",
                 self.full_percent(),
@@ -113,20 +114,20 @@ impl BoardStorage {
             )
         });
         let unverified = (self.unverified_bytes > 0).then(|| {
-            format!(
+            text!(
                 "{} on {board} are unverified since its conversion, \
                  until it has computed their checksums",
                 Size(self.unverified_bytes)
             )
         });
         let unused = (self.growth_bytes > 0).then(|| {
-            format!(
+            text!(
                 "the disk of {board} has {} of unused space: `hearth board grow {board}` adds it to the pool",
                 Size(self.growth_bytes)
             )
         });
         let unkept = (self.unkept_image_bytes > 0).then(|| {
-            format!(
+            text!(
                 "the pool of {board} has no room for {} of guests' images, which a power cut of all boards may \
                  lose: {FREE_SPACE_ADVICE}",
                 Size(self.unkept_image_bytes)
@@ -142,8 +143,8 @@ fn percent(part: u64, total: u64) -> u8 {
 }
 
 /// Describes a guest that waits for space on `board`.
-pub(crate) fn waiting_text(board: &str) -> String {
-    format!("it is paused at a write, because the pool of {board} is full: {FREE_SPACE_ADVICE}")
+pub(crate) fn waiting_text(board: &str) -> Text {
+    text!("it is paused at a write, because the pool of {board} is full: {FREE_SPACE_ADVICE}")
 }
 
 /// Asks for the state of a board's disk. A silent board is skipped at no cost.

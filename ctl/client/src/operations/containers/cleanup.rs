@@ -49,7 +49,7 @@ enum Abandoned {
 
 fn remove(client: &mut Client, before: Option<&FullClusterState>, abandoned: Abandoned) {
     if let Err(why) = client.uncancellable(|client| try_remove(client, before, abandoned)) {
-        client.note(format!(
+        client.note(text!(
             "an unused container image may be left (see `hearth volume list`): {why}"
         ));
     }

@@ -11,7 +11,7 @@ use crate::base::clock::rough_duration;
 use crate::base::ids::TroubleId;
 use crate::base::trouble::{CauseId, Trouble};
 use crate::operations::guest_agent::ask_reports;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// How long the inits get to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ const MAX_TROUBLES: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Conditions {
     pub troubles: Vec<Trouble>,
-    pub notes: Vec<String>,
+    pub notes: Vec<Text>,
 }
 
 /// The reports of all container guests that run and answer.
@@ -65,14 +65,14 @@ impl Conditions {
     /// It quotes no output of a container, since viewers may read it.
     pub fn of(guest: &str, report: &Report) -> Self {
         let mut this = Self::default();
-        let grow = format!("`hearth guest set {guest} --size SIZE` grows it while the guest runs");
+        let grow = text!("`hearth guest set {guest} --size SIZE` grows it while the guest runs");
         if report.is_full {
             this.add(
                 CauseId::VolumeFull,
-                format!("its data volume is full. {grow}"),
+                text!("its data volume is full. {grow}"),
             );
         } else if report.used_percent >= NEARLY_FULL_PERCENT {
-            this.notes.push(format!(
+            this.notes.push(text!(
                 "its data volume is {} % full. {grow}",
                 report.used_percent
             ));
@@ -87,10 +87,10 @@ impl Conditions {
                 plain_line(process)
             );
             let remedy =
-                format!("`hearth guest set {guest} --memory SIZE --restart` gives the guest more");
+                text!("`hearth guest set {guest} --memory SIZE --restart` gives the guest more");
             match *age_s < KILL_IS_TROUBLE_S {
-                true => this.add(CauseId::OutOfMemory, format!("{fact}. {remedy}")),
-                false => this.notes.push(format!(
+                true => this.add(CauseId::OutOfMemory, text!("{fact}. {remedy}")),
+                false => this.notes.push(text!(
                     "{fact} {} ago. {remedy}",
                     rough_duration(age_s * 1000)
                 )),
@@ -123,11 +123,11 @@ impl Conditions {
     }
 
     /// The sentences of its troubles.
-    pub fn into_texts(self) -> Vec<String> {
+    pub fn into_texts(self) -> Vec<Text> {
         self.troubles.into_iter().map(|it| it.text).collect()
     }
 
-    fn add(&mut self, cause: CauseId, text: String) {
+    fn add(&mut self, cause: CauseId, text: impl Into<Text>) {
         self.troubles.push(Trouble {
             cause: Some(cause),
             ..TroubleId::CheckFailing.with(text)
@@ -137,17 +137,17 @@ impl Conditions {
     /// Adds what is wrong with Docker and its projects.
     fn add_engine(&mut self, guest: &str, engine: &EngineReport, uptime_s: u64) {
         if !engine.is_ready && uptime_s >= ENGINE_START_S {
-            let text = format!("Docker has not started. `hearth guest logs {guest}` may say why");
+            let text = text!("Docker has not started. `hearth guest logs {guest}` may say why");
             self.add(CauseId::EngineDown, text);
         }
         if engine.is_ready && !engine.keeps_data {
-            self.notes.push(format!(
+            self.notes.push(text!(
                 "its init is too old to change projects without losing data. `hearth guest update {guest} \
                  --init-only` gives it the new one"
             ));
         }
         if engine.is_on_trial {
-            let text = format!(
+            let text = text!(
                 "its ports are closed while it tries an update. `hearth guest update {guest} --back` undoes that"
             );
             self.add(CauseId::UpdateOnTrial, text);
@@ -155,7 +155,7 @@ impl Conditions {
         for project in &engine.projects {
             let name = plain_line(&project.name);
             if project.failure.is_some() {
-                let text = format!(
+                let text = text!(
                     "the project {name} cannot be started. `hearth compose {guest} ps` says why"
                 );
                 self.add(CauseId::ProjectFailed, text);
@@ -170,7 +170,7 @@ impl Conditions {
                     ServiceState::Waiting => self.add(CauseId::ShareMissing, fact),
                     _ => self.add(
                         CauseId::ServiceFailing,
-                        format!("{fact}. `hearth compose {guest} logs {path}` may say why"),
+                        text!("{fact}. `hearth compose {guest} logs {path}` may say why"),
                     ),
                 }
             }

@@ -214,7 +214,7 @@ impl ExecSession {
     }
 
     fn lost(&self) -> Error {
-        Code::Failed.error(format!(
+        Code::Failed.error(text!(
             "the command's result is unknown, and it is not repeated: the container has ended or restarted, or the \
              connection was lost for a minute. See `hearth why {}`",
             self.name

@@ -16,7 +16,7 @@ use crate::operations::guest_agent::InitPort;
 use crate::operations::guests::checks;
 use crate::operations::guests::lifecycle::is_stopped;
 use crate::operations::why;
-use crate::{Client, ClusterView, Code, Result, Waited};
+use crate::{Client, ClusterView, Code, Result, Text, Waited};
 
 /// How long a new container gets to become healthy, unless the operator chooses.
 pub const DEFAULT_HEALTH_TIMEOUT_S: u64 = 300;
@@ -50,7 +50,7 @@ pub fn wait_healthy(client: &mut Client, guest: &str, timeout: Duration) -> Resu
             Some(Health::Starting) => "its HEALTHCHECK has not passed yet".into(),
             Some(Health::Unhealthy) => "its HEALTHCHECK fails".into(),
             None if state.uptime_ms < SETTLING_S * 1000 => {
-                format!("it has no HEALTHCHECK, so it has to stay up for {SETTLING_S} s")
+                text!("it has no HEALTHCHECK, so it has to stay up for {SETTLING_S} s")
             }
             _ if has_check && !checks::passes_check(view, id) => {
                 checks::trouble(view, id).unwrap_or("its check has not passed yet".into())
@@ -83,7 +83,7 @@ fn wait(
     client: &mut Client,
     name: &str,
     timeout: Duration,
-    obstacle: fn(&ClusterView, GuestId, &State) -> Option<String>,
+    obstacle: fn(&ClusterView, GuestId, &State) -> Option<Text>,
 ) -> Result<()> {
     let view = client.view()?;
     let id = view.guest_named(name)?;
@@ -113,17 +113,17 @@ fn wait(
                 Some(trouble.unwrap_or("its container has not started yet".into()))
             }
         };
-        Ok(Vec::from_iter(pending.map(|it| format!("{name}: {it}"))))
+        Ok(Vec::from_iter(pending.map(|it| text!("{name}: {it}"))))
     })?;
     match waited {
         Waited::Complete => Ok(()),
         Waited::Cancelled(_) => {
-            Err(Code::Cancelled.error(format!("cancelled while waiting for {name}")))
+            Err(Code::Cancelled.error(text!("cancelled while waiting for {name}")))
         }
-        Waited::TimedOut(pending) => Err(Code::Timeout.error(format!(
+        Waited::TimedOut(pending) => Err(Code::Timeout.error(text!(
             "timed out after {} s. {}{}",
             timeout.as_secs(),
-            pending.join("; "),
+            Text::join(&pending, "; "),
             recent_output(client, id).unwrap_or_default()
         ))),
     }
@@ -145,7 +145,7 @@ fn fail_if_ended(client: &mut Client, view: &ClusterView, id: GuestId, since: Ep
         (Some((_, end)), false) => {
             Err(Code::Failed.error(format!("the container of {name} {end}")))
         }
-        (end, true) => Err(Code::Conflict.error(format!(
+        (end, true) => Err(Code::Conflict.error(text!(
             "{name} is stopped, and `hearth guest start {name}` starts it{}",
             String::from_iter(end.map(|it| format!(". Its container {}", it.1)))
         ))),

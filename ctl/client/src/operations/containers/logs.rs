@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::health::may_have_ended;
 use super::{ContainerEnd, is_unavailable, unexpected};
 use crate::operations::guest_agent::InitPort;
-use crate::{Client, Code, Error, Result};
+use crate::{Client, Code, Error, Result, Text};
 
 /// Where [`LogReader::read`] stops. The init keeps less than this.
 pub const MAX_LOG_READ_BYTES: usize = 2 << 20;
@@ -53,7 +53,7 @@ pub struct ContainerLog {
     /// Where the next request continues; `null` if the container does not run.
     pub offset: Option<u64>,
     /// Remarks for the user, such as that the container has ended.
-    pub notices: Vec<String>,
+    pub notices: Vec<Text>,
 }
 
 /// The result of one [`LogReader::poll`].
@@ -62,7 +62,7 @@ pub struct LogUpdate {
     /// New output.
     pub output: Vec<u8>,
     /// Remarks for the user.
-    pub notices: Vec<String>,
+    pub notices: Vec<Text>,
     /// Nothing more can be read for now.
     pub is_at_end: bool,
 }
@@ -143,7 +143,7 @@ impl LogReader {
 
     fn advance(&mut self, page: LogPage) -> LogUpdate {
         let notice = match self.next {
-            LogStart::Offset(asked @ 1..) if page.offset > asked => Some(format!(
+            LogStart::Offset(asked @ 1..) if page.offset > asked => Some(text!(
                 "{} bytes were overwritten before they could be read",
                 page.offset - asked
             )),
@@ -172,9 +172,7 @@ impl LogReader {
             // The log will have these lines too, so they must not become output twice.
             Some((epoch, end)) if self.has_read => {
                 self.reported_end = Some(epoch);
-                update
-                    .notices
-                    .push(format!("the container of {name} {end}"));
+                update.notices.push(text!("the container of {name} {end}"));
             }
             Some((epoch, end)) => {
                 self.reported_end = Some(epoch);
@@ -186,7 +184,7 @@ impl LogReader {
                 update.output = lines.flat_map(|it| it.bytes().chain(*b"\n")).collect();
                 update
                     .notices
-                    .push(format!("the container of {name} {}", end.outcome()));
+                    .push(text!("the container of {name} {}", end.outcome()));
             }
             None if self.outage.is_none() => update.notices.push(error.message.clone()),
             None => {}

@@ -54,7 +54,7 @@ fn is_unavailable(error: &Error) -> bool {
 fn unexpected(guest: &str, reply: &Reply) -> Error {
     match reply {
         Reply::Failed(why) => Code::Refused.error(format!("{guest}: {}", plain_line(why))),
-        _ => Code::Damaged.error(format!(
+        _ => Code::Damaged.error(text!(
             "the init of {guest} has sent an invalid answer. `hearth guest reboot {guest}` restarts it"
         )),
     }

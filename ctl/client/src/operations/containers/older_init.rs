@@ -5,10 +5,10 @@ use hearth_pack::container_runtime::has_older_init;
 use toml_edit::{Item, TableLike};
 
 use crate::operations::load::document_of;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// A note for each such guest or group, with the command that gives it this tool's init.
-pub(crate) fn older_init_notes(client: &Client, view: &ClusterView) -> Vec<String> {
+pub(crate) fn older_init_notes(client: &Client, view: &ClusterView) -> Vec<Text> {
     let state = &view.state;
     let guests = state.guests().filter(|(id, ..)| {
         state.is_container(*id)
@@ -20,21 +20,21 @@ pub(crate) fn older_init_notes(client: &Client, view: &ClusterView) -> Vec<Strin
         let name = group.map_or_else(|| view.guest_name(id), |it| it.1.spec.name.to_string());
         let remedy = match group {
             _ if state.granted_guest == Some(id) => {
-                "`hearth server install` gives it the new one".into()
+                text!("`hearth server install` gives it the new one")
             }
             _ if has_own_runtime(client, &name).unwrap_or(false) => return None,
-            Some(_) => update_advice(&format!("{name} --group")),
-            None => update_advice(&name),
+            _ => {
+                let update =
+                    advice!("hearth guest update {name}").with_flag("--group", group.is_some());
+                let update = update.with_flag("--init-only", true);
+                text!("{update} gives it the new one, and keeps its image")
+            }
         };
-        Some(format!(
+        Some(text!(
             "{name} has an older init, which lets its clock drift by minutes a year. {remedy}"
         ))
     });
     notes.collect()
-}
-
-fn update_advice(subject: &str) -> String {
-    format!("`hearth guest update {subject} --init-only` gives it the new one, and keeps its image")
 }
 
 /// True if the file chooses the kernel or initrd of this guest or group, so that updates keep them.

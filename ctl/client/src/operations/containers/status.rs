@@ -14,7 +14,7 @@ use crate::base::ids::identifiers;
 use crate::cluster::key_guard::Use;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::guest_agent::InitPort;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// How long an init gets to answer a question that the caller can do without.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,7 +49,7 @@ pub struct ContainerStatus {
     pub ended: Option<ContainerEnd>,
     /// What is wrong with its space, memory, shares or Compose services, a sentence each.
     #[serde(default)]
-    pub troubles: Vec<String>,
+    pub troubles: Vec<Text>,
     /// How much of its data volume is in use, if it runs.
     pub used_percent: Option<u8>,
     /// True if it runs Compose projects.
@@ -100,22 +100,19 @@ impl ContainerStatus {
     }
 
     /// The notes of `hearth why`.
-    pub(crate) fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<Text> {
         let mut notes = self.troubles.clone();
         if let Some(end) = &self.ended {
-            notes.push(format!(
-                "when its container last ended, it {}",
-                end.outcome()
-            ));
-            notes.extend(end.quoted_lines());
+            notes.push(text!("when its container last ended, it {}", end.outcome()));
+            notes.extend(end.quoted_lines().map(Text::from));
         }
         if let Some((image, digest)) = self.image.as_ref().zip(self.digest.as_ref()) {
-            notes.push(format!("its image is {image} ({digest})"));
+            notes.push(text!("its image is {image} ({digest})"));
         }
         if let Some(health) = self.health {
-            notes.push(format!("its HEALTHCHECK says: {health}"));
+            notes.push(text!("its HEALTHCHECK says: {health}"));
             if !self.health_output.is_empty() {
-                notes.push(format!("  | {}", self.health_output));
+                notes.push(text!("  | {}", self.health_output));
             }
         }
         notes

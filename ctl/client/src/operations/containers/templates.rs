@@ -116,9 +116,9 @@ fn add(
         return Ok(());
     }
     let Some((emptiest, disk)) = pools.iter().max_by_key(|it| it.1.free_bytes) else {
-        return Err(Code::Unsupported.error(
-            "containers need a pool, and no board that answers has one: see `hearth volume list`",
-        ));
+        return Err(Code::Unsupported.error(text!(
+            "containers need a pool, and no board that answers has one: see `hearth volume list`"
+        )));
     };
     let mut image = build(client)?;
     let bytes = image.length();

@@ -51,7 +51,7 @@ impl ReportedEvents {
             if let Some(reason) = alert.restart_reason() {
                 let mut text = format!("{board} {}", alert.text);
                 if !matches!(reason, "ordered" | "power" | "unknown") {
-                    text += &format!("; see `hearth board log {board} --previous`");
+                    text += &text!("; see `hearth board log {board} --previous`");
                 }
                 let key = (board.clone(), text.clone(), alert.raised.on_board.0);
                 let event = EventRecord {

@@ -54,9 +54,7 @@ fn was_in(view: &ClusterView, board: BoardId, event: &Event) -> bool {
             && it.board == Some(board)
             && matches!(it.what, EventKind::Joined | EventKind::Fenced)
     });
-    next_change.map_or(view.state.tenure(board).0 != 0, |it| {
-        it.what == EventKind::Fenced
-    })
+    next_change.map_or(view.is_member(board), |it| it.what == EventKind::Fenced)
 }
 
 #[cfg(test)]

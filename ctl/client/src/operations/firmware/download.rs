@@ -111,9 +111,9 @@ fn find<'a>(view: &'a ClusterView, digest: &Digest, max_bytes: u64) -> Option<&'
 }
 
 fn unavailable(code: Code) -> Error {
-    code.error(
-        "no board supplies an image that a guest starts from: see `hearth status`, and try again",
-    )
+    code.error(text!(
+        "no board supplies an image that a guest starts from: see `hearth status`, and try again"
+    ))
 }
 
 fn from_any_board(

@@ -7,7 +7,7 @@ use hearth_common::plural::counted;
 
 use super::status::{GroupState, GroupStatus, MemberState};
 use crate::cluster::wait::wait_asking;
-use crate::{Client, Result, Waited};
+use crate::{Client, Result, Text, Waited};
 
 /// Waits until a group is steady or deleted: its roll is over, it has its size, and all members are ready. A stuck
 /// roll ends the wait like a timeout.
@@ -35,7 +35,7 @@ pub fn follow_roll(
     Ok(stuck.map_or(waited, Waited::TimedOut))
 }
 
-fn pending(group: &GroupStatus) -> Vec<String> {
+fn pending(group: &GroupStatus) -> Vec<Text> {
     let GroupStatus {
         name,
         state,
@@ -46,9 +46,9 @@ fn pending(group: &GroupStatus) -> Vec<String> {
     } = group;
     let progress = match state {
         GroupState::Steady => return Vec::new(),
-        GroupState::Deleting => format!("group {name}: {state}"),
-        _ if *to_replace > 0 => format!("group {name}: {state}, {to_replace} left to replace"),
-        _ => format!(
+        GroupState::Deleting => text!("group {name}: {state}"),
+        _ if *to_replace > 0 => text!("group {name}: {state}, {to_replace} left to replace"),
+        _ => text!(
             "group {name}: {state}, {ready} of {} ready",
             counted(size, "member")
         ),
@@ -57,7 +57,7 @@ fn pending(group: &GroupStatus) -> Vec<String> {
         .members
         .iter()
         .filter(|it| it.state != MemberState::Ready);
-    let members = members.map(|it| format!("{} is {}", it.guest, it.state_text()));
+    let members = members.map(|it| text!("{} is {}", it.guest, it.state_text()));
     [progress]
         .into_iter()
         .chain(group.reason.clone())

@@ -165,5 +165,5 @@ fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -
         Some(_) => format!("all members of {name} are ready"),
         None => format!("group {name} and its members are gone"),
     };
-    Ok(Done::with_goal(&done, &goal, waited))
+    Ok(Done::with_goal(done, &goal, waited))
 }

@@ -18,7 +18,7 @@ use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::operations::guests::addresses::kernel_address;
 use crate::plan::batch::Batch;
-use crate::{ClusterView, Code, Loss, LossKind, Result, Wait, WithCode as _};
+use crate::{ClusterView, Code, Loss, LossKind, Result, Text, Wait, WithCode as _};
 
 /// The bounds of a group's size.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
@@ -82,11 +82,11 @@ pub(crate) fn plan_change(
 pub(crate) fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
     let (group, state) = view.group_named(name)?;
     if let Some(service) = services_of(view, group).first() {
-        return Err(Code::Conflict.error(format!(
+        return Err(Code::Conflict.error(text!(
             "service {service} uses group {name}: run `hearth service delete {service}` first"
         )));
     }
-    let summary = format!(
+    let summary = text!(
         "group {name} is being deleted{}",
         words::undone_by_apply(state.spec.manager)
     );
@@ -185,7 +185,7 @@ impl Planner<'_> {
                 .and_then(|()| self.check_addresses(&spec, model, group.members))
                 .and_then(|()| from.map_or(Ok(()), |guest| self.check_serves(id, guest)))
                 .code(Code::Conflict)?;
-            lines.push(format!(
+            lines.push(text!(
                 "changed group {name}: {}{}",
                 settings(&spec),
                 words::undone_by_apply(spec.manager)
@@ -199,7 +199,7 @@ impl Planner<'_> {
             operations.push(update);
         }
         if self.request.restart {
-            lines.push(format!(
+            lines.push(text!(
                 "the members of {name} are being replaced, one at a time"
             ));
             // Repeating an interrupted command follows its roll, instead of replacing the new members once more.
@@ -209,13 +209,13 @@ impl Planner<'_> {
             .group(id)
             .is_some_and(|it| !(it.outdated & (it.active() - it.replacing)).is_empty())
         {
-            lines.push(format!(
+            lines.push(text!(
                 "members keep their earlier configuration until `hearth group {name} --restart`"
             ));
         } else if operations.is_empty() {
-            lines.push(format!("group {name} already has these settings"));
+            lines.push(text!("group {name} already has these settings"));
         }
-        Batch::checked(view, lines.join("\n"), operations)
+        Batch::checked(view, Text::join(&lines, "\n"), operations)
     }
 
     /// `spec` with the requested settings.

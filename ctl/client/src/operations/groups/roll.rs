@@ -3,8 +3,8 @@
 use cluster_proto::ids::{GroupId, GuestId};
 use cluster_proto::state::types::EventKind;
 
-use crate::ClusterView;
 use crate::operations::events::happened_at;
+use crate::{ClusterView, Text};
 
 /// A roll is stuck when a new member has failed this often.
 const STUCK_FAILURES: u8 = 3;
@@ -17,16 +17,16 @@ const STUCK_MINUTES: u64 = 5;
 pub(crate) fn why_stuck(
     view: &ClusterView,
     id: GroupId,
-    obstacle: Option<&str>,
+    obstacle: Option<&Text>,
     now_ms: u64,
-) -> Option<String> {
+) -> Option<Text> {
     // A member that is on its way out frees memory and an address soon.
     let group = view
         .state
         .group(id)
         .filter(|it| it.is_rolling() && it.retiring.is_empty())?;
     if let Some(member) = view.state.member_halting_roll(id) {
-        return Some(format!(
+        return Some(text!(
             "{} is stopped; start or delete it",
             view.guest_name(member)
         ));
@@ -36,14 +36,13 @@ pub(crate) fn why_stuck(
         let guest = view.state.guest(member)?;
         let name = &guest.name;
         if guest.failures >= STUCK_FAILURES {
-            Some(format!("{name} has failed {} times", guest.failures))
+            Some(text!("{name} has failed {} times", guest.failures))
         } else {
             let minutes = now_ms.saturating_sub(added_at(view, member)?) / 60_000;
-            (minutes >= STUCK_MINUTES)
-                .then(|| format!("{name} is not ready after {minutes} minutes"))
+            (minutes >= STUCK_MINUTES).then(|| text!("{name} is not ready after {minutes} minutes"))
         }
     });
-    failing.or(obstacle.map(String::from))
+    failing.or(obstacle.cloned())
 }
 
 /// When a member was added at the latest, in milliseconds since 1970. If that event is forgotten, it came before the

@@ -17,7 +17,7 @@ use crate::operations::boards::load;
 use crate::operations::guests::trouble::{guest_trouble, nearest_fit};
 use crate::operations::guests::{checks, lost_images};
 use crate::operations::services::{BackendState, ServiceReports, ServiceStatus};
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// What a group is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -83,7 +83,7 @@ pub struct GroupStatus {
     /// What it is doing.
     pub state: GroupState,
     /// Why its roll is stuck, or why it cannot add a member that it needs.
-    pub reason: Option<String>,
+    pub reason: Option<Text>,
     /// The number of members that the roll has yet to replace.
     pub to_replace: usize,
     /// Its members.
@@ -102,7 +102,7 @@ pub struct MemberStatus {
     /// Whether it does its work.
     pub state: MemberState,
     /// Why it is not ready, or how it fails its own check.
-    pub reason: Option<String>,
+    pub reason: Option<Text>,
     /// Whether it was made before the group's configuration last changed.
     pub outdated: bool,
 }
@@ -149,7 +149,7 @@ impl GroupStatus {
         let guests = group.members.iter().filter_map(|it| view.state.guest(it));
         let ready = view.state.ready_members(id).len();
         let obstacle = obstacle(view, id, group);
-        let stuck = roll::why_stuck(view, id, obstacle.as_deref(), view.unix_ms);
+        let stuck = roll::why_stuck(view, id, obstacle.as_ref(), view.unix_ms);
         let state = if group.deleting {
             GroupState::Deleting
         } else if stuck.is_some() {
@@ -188,14 +188,14 @@ impl GroupStatus {
     }
 
     /// What an operator has to attend to.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn trouble(&self) -> Option<Text> {
         let Self {
             name, ready, min, ..
         } = self;
         let what = match self.state {
             GroupState::Stuck => "its rolling restart is stuck".into(),
             GroupState::BelowMinimum => {
-                format!(
+                text!(
                     "below its minimum size, with {ready} of {} ready",
                     counted(min, "member")
                 )
@@ -205,21 +205,19 @@ impl GroupStatus {
         let reason = self
             .reason
             .as_ref()
-            .map(|it| format!(": {it}"))
+            .map(|it| text!(": {it}"))
             .unwrap_or_default();
-        Some(format!(
-            "group {name}: {what}{reason} (`hearth why {name}`)"
-        ))
+        Some(text!("group {name}: {what}{reason} (`hearth why {name}`)"))
     }
 
     /// What is good to know about a group that has no trouble.
-    pub fn note(&self) -> Option<String> {
+    pub fn note(&self) -> Option<Text> {
         let name = &self.name;
         let is_outdated = |it: &MemberStatus| it.outdated && it.state != MemberState::Draining;
         match &self.reason {
             _ if self.trouble().is_some() => None,
-            Some(reason) => Some(format!("group {name} cannot add a member: {reason}")),
-            None if self.to_replace == 0 && self.members.iter().any(is_outdated) => Some(format!(
+            Some(reason) => Some(text!("group {name} cannot add a member: {reason}")),
+            None if self.to_replace == 0 && self.members.iter().any(is_outdated) => Some(text!(
                 "group {name} has members with an earlier configuration: `hearth group {name} --restart` replaces them"
             )),
             None => None,
@@ -248,9 +246,9 @@ impl MemberStatus {
                 (MemberState::Ready, checks::trouble(view, guest))
             }
             Some(it) if it.state == BackendState::Checking => {
-                (MemberState::Starting, it.reason.clone())
+                (MemberState::Starting, it.reason.as_ref().map(Text::from))
             }
-            Some(it) => (MemberState::Unhealthy, it.reason.clone()),
+            Some(it) => (MemberState::Unhealthy, it.reason.as_ref().map(Text::from)),
             None if known.phase == Phase::Starting => (
                 MemberState::Starting,
                 lost_images::trouble(&view.state, guest),
@@ -275,17 +273,17 @@ pub(crate) fn services_of(view: &ClusterView, group: GroupId) -> Vec<String> {
     using.map(|it| it.name.to_string()).collect()
 }
 
-fn obstacle(view: &ClusterView, id: GroupId, group: &Group) -> Option<String> {
+fn obstacle(view: &ClusterView, id: GroupId, group: &Group) -> Option<Text> {
     Some(match view.state.group_obstacle(id)? {
         GroupObstacle::NoSlot => {
             let limit = cluster_proto::limits::GUESTS;
-            format!("the cluster has reached its limit of {limit} guests, or that of volumes")
+            text!("the cluster has reached its limit of {limit} guests, or that of volumes")
         }
         GroupObstacle::NoPool => {
             "too few boards with a pool can take another member's volumes".into()
         }
         GroupObstacle::NoAddress => "its range has no free address".into(),
-        GroupObstacle::NoRoom => format!(
+        GroupObstacle::NoRoom => text!(
             "no board can run another member: {}",
             nearest_fit(view, group.template)
         ),
@@ -323,7 +321,7 @@ impl fmt::Display for GroupState {
 
 impl MemberStatus {
     /// A member's state, with the reason if it is not ready.
-    pub fn state_text(&self) -> String {
+    pub fn state_text(&self) -> Text {
         let state = match self.state {
             MemberState::Ready if self.outdated => "ready, with an earlier configuration",
             MemberState::Ready => "ready",
@@ -333,7 +331,7 @@ impl MemberStatus {
             MemberState::Stopped => "stopped",
         };
         match &self.reason {
-            Some(reason) => format!("{state}: {reason}"),
+            Some(reason) => text!("{state}: {reason}"),
             None => state.into(),
         }
     }

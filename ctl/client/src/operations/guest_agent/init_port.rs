@@ -55,7 +55,7 @@ impl InitPort {
     pub fn open(view: &ClusterView, guest: GuestId) -> Result<Self> {
         let name = view.guest_name(guest);
         if !view.state.is_container(guest) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "{name} is not a container guest: use `hearth guest console {name}`"
             )));
         }
@@ -105,7 +105,8 @@ impl InitPort {
             match status {
                 Some(GuestAgentStatus::Done | GuestAgentStatus::Refused) => {
                     let reply = str::from_utf8(&message.answer).ok().and_then(Reply::decode);
-                    return reply.ok_or_else(|| Code::Damaged.error(format!("the init of {name} has sent an unreadable answer: see `hearth guest console {name}`")));
+                    return reply.ok_or_else(|| Code::Damaged.error(text!(
+                        "the init of {name} has sent an unreadable answer: see `hearth guest console {name}`")));
                 }
                 Some(GuestAgentStatus::Pending | GuestAgentStatus::Busy) => {
                     search_at = client.deadline(SEARCH_INTERVAL)
@@ -113,7 +114,9 @@ impl InitPort {
                 Some(GuestAgentStatus::Absent) => {
                     let has_stayed = self.search(client)? == location && !location.is_moving;
                     if has_stayed {
-                        return Err(Code::Busy.error(format!("the init of {name} has not started yet: try again, or see `hearth guest console {name}`")));
+                        return Err(Code::Busy.error(text!(
+                            "the init of {name} has not started yet: try again, or see `hearth guest console \
+                             {name}`")));
                     }
                 }
                 _ if search_at.has_passed() => {
@@ -123,7 +126,7 @@ impl InitPort {
                 _ => {}
             }
             if started.elapsed() >= self.timeout {
-                return Err(Code::Timeout.error(format!(
+                return Err(Code::Timeout.error(text!(
                     "the init of {name} does not answer: see `hearth why {name}`"
                 )));
             }
@@ -153,7 +156,7 @@ impl InitPort {
             .ok_or_else(|| Code::NotFound.error(format!("{name} has been deleted or renamed")))?;
         if !matches!(guest.phase, Phase::Starting | Phase::Running) {
             return Err(
-                Code::Conflict.error(format!("{name} is not running: see `hearth why {name}`"))
+                Code::Conflict.error(text!("{name} is not running: see `hearth why {name}`"))
             );
         }
         let is_fresh = matches!(guest.origin, Origin::Fresh {});

@@ -119,7 +119,7 @@ impl FileSystem {
                     "e2fsck cannot replay its journal, and ends with {status}"
                 ))
                 .map_message(|why| {
-                    format!("{why}. Try an earlier backup, or restore this one with --to")
+                    text!("{why}. Try an earlier backup, or restore this one with --to")
                 }));
             }
         }

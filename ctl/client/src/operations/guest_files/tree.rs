@@ -152,7 +152,7 @@ impl Tree {
                 true => ", or the container has it unchanged from its image",
                 false => ", or it is in another file system",
             };
-            Code::NotFound.error(format!(
+            Code::NotFound.error(text!(
                 "{} is not in this backup{remark}. `hearth backup files` lists a folder, and --before chooses an earlier \
                  backup",
                 printable(path)

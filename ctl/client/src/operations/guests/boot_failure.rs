@@ -6,7 +6,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::{CONSOLE_BYTES, ServiceMessage};
 use cluster_proto::state::types::Phase;
 
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Where EDK2 ends when no boot option works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ enum DeadEnd {
 }
 
 /// The symptom and what to do, if a guest is stuck in its firmware.
-pub(crate) fn notes(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Vec<String>> {
+pub(crate) fn notes(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Vec<Text>> {
     let has_firmware = view.state.machine_options(id).has_firmware();
     let Some(guest) = view
         .state
@@ -37,11 +37,11 @@ pub(crate) fn notes(client: &mut Client, view: &ClusterView, id: GuestId) -> Res
         ),
     };
     Ok(vec![
-        format!(
+        text!(
             "{symptom}: its firmware found nothing to boot. It needs a disk image for arm64 and UEFI, with \
              \\EFI\\BOOT\\BOOTAA64.EFI on its EFI partition, or an installer's `iso`"
         ),
-        format!(
+        text!(
             "a system from another hypervisor may have its boot loader elsewhere. Open `hearth guest console {}`: \
              {by_hand}. Then `grub-install --removable` in the guest makes that permanent",
             guest.name

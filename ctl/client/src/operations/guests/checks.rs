@@ -8,13 +8,13 @@ use cluster_proto::state::types::{
 };
 use hearth_common::plural::counted;
 
-use crate::ClusterView;
+use crate::{ClusterView, Text};
 
 /// After so many failures in a row, passing its check does not clear a container.
 const LOOP_FAILURES: u8 = 3;
 
 /// What is wrong with a guest that fails its check, or whose container keeps exiting.
-pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<Text> {
     restart_loop(view, id).or_else(|| check_trouble(view, id))
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn passes_check(view: &ClusterView, id: GuestId) -> bool {
 
 /// The trouble of a container that has failed, and not recovered. Its guest runs for most of a restart loop, so the
 /// phase alone would let the cluster seem well.
-fn restart_loop(view: &ClusterView, id: GuestId) -> Option<String> {
+fn restart_loop(view: &ClusterView, id: GuestId) -> Option<Text> {
     let guest = view
         .state
         .guest(id)
@@ -33,10 +33,10 @@ fn restart_loop(view: &ClusterView, id: GuestId) -> Option<String> {
     let caveat = match guest.failures {
         0 => return None,
         1..LOOP_FAILURES if passes_check(view, id) => return None,
-        1..LOOP_FAILURES => String::new(),
-        _ => format!(", and has to stay up for {} min", STEADY.0 / 60_000_000),
+        1..LOOP_FAILURES => Text::default(),
+        _ => text!(", and has to stay up for {} min", STEADY.0 / 60_000_000),
     };
-    Some(format!(
+    Some(text!(
         "its container has had {} recently{caveat}. `hearth why {}` shows how it ended",
         counted(guest.failures, "restart"),
         guest.name
@@ -44,7 +44,7 @@ fn restart_loop(view: &ClusterView, id: GuestId) -> Option<String> {
 }
 
 /// What is wrong with a guest that fails its check, or has yet to pass it after a restart.
-fn check_trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+fn check_trouble(view: &ClusterView, id: GuestId) -> Option<Text> {
     let (probe, status) = (
         &view.state.guest_check(id)?.probe,
         view.state.check_status(id)?,
@@ -52,10 +52,10 @@ fn check_trouble(view: &ClusterView, id: GuestId) -> Option<String> {
     let target = target(probe);
     match status.verdict {
         CheckVerdict::Pending {} | CheckVerdict::Passing {} => None,
-        CheckVerdict::Restarting {} => Some(format!(
+        CheckVerdict::Restarting {} => Some(text!(
             "it is restarting, because it kept failing its check ({target})"
         )),
-        CheckVerdict::Failing { failure } => Some(format!(
+        CheckVerdict::Failing { failure } => Some(text!(
             "it fails its check ({target}): {}. {}",
             failure_text(probe, failure),
             outlook(view, id, status)
@@ -64,15 +64,15 @@ fn check_trouble(view: &ClusterView, id: GuestId) -> Option<String> {
 }
 
 /// The notes of `hearth why`.
-pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
+pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<Text> {
     let mut notes = Vec::from_iter(reboot_note(view, id));
     let Some((check, status)) = view.state.guest_check(id).zip(view.state.check_status(id)) else {
         return notes;
     };
     let target = target(&check.probe);
     notes.extend(match status.verdict {
-        CheckVerdict::Passing {} => Some(format!("it passes its check ({target})")),
-        CheckVerdict::Pending {} if view.state.is_live(id) => Some(format!(
+        CheckVerdict::Passing {} => Some(text!("it passes its check ({target})")),
+        CheckVerdict::Pending {} if view.state.is_live(id) => Some(text!(
             "its check ({target}) has no result yet; its start-up allowance is {} s",
             check.startup_s
         )),
@@ -81,13 +81,13 @@ pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
     notes.extend(match status.restarts {
         0 => None,
         1 => Some("its check has restarted it once recently".into()),
-        count => Some(format!("its check has restarted it {count} times recently")),
+        count => Some(text!("its check has restarted it {count} times recently")),
     });
     notes
 }
 
 /// A note if the guest's own reboot has caused its last start, or if it is in a reset loop.
-fn reboot_note(view: &ClusterView, id: GuestId) -> Option<String> {
+fn reboot_note(view: &ClusterView, id: GuestId) -> Option<Text> {
     let guest = view.state.guest(id)?;
     let events = view.state.events.iter();
     let ends = events
@@ -99,7 +99,7 @@ fn reboot_note(view: &ClusterView, id: GuestId) -> Option<String> {
         .count();
     match causes.last()? {
         Reason::Reset => Some("it last started because it rebooted itself".into()),
-        Reason::Crashed if guest.failures > 0 && reboots >= QUICK_REBOOTS.into() => Some(format!(
+        Reason::Crashed if guest.failures > 0 && reboots >= QUICK_REBOOTS.into() => Some(text!(
             "it seems to be in a reset loop: `hearth guest console {}` shows how far it gets",
             guest.name
         )),
@@ -131,28 +131,28 @@ fn failure_text(probe: &CheckProbe, failure: CheckFailure) -> String {
 }
 
 /// Whether and when a failing guest is restarted, and what to do if it is not.
-fn outlook(view: &ClusterView, id: GuestId, status: CheckStatus) -> String {
+fn outlook(view: &ClusterView, id: GuestId, status: CheckStatus) -> Text {
     let name = view.guest_name(id);
     match view.state.restart_obstacle(id) {
-        Some(RestartObstacle::NeverPassed) if view.state.is_container(id) => format!(
+        Some(RestartObstacle::NeverPassed) if view.state.is_container(id) => text!(
             "The check has never passed, so it restarts nothing. Look at `hearth guest logs {name}`, or correct the \
              check with `hearth guest set {name} --check PROBE`"
         ),
-        Some(RestartObstacle::NeverPassed) => format!(
+        Some(RestartObstacle::NeverPassed) => text!(
             "The check has never passed, so it restarts nothing. Correct it with `hearth guest set {name} --check \
              PROBE`, or look at the guest with `hearth guest console {name}`"
         ),
         Some(RestartObstacle::NoRoute) => "It is not restarted for that. Check the router".into(),
-        Some(RestartObstacle::MostMembersFail) => format!(
+        Some(RestartObstacle::MostMembersFail) => text!(
             "Most members of its group fail, so none is restarted. Look for a common cause, or run \
              `hearth guest restart {name}`"
         ),
         Some(RestartObstacle::OtherMember(other)) => {
-            format!("It will be restarted after {}", view.guest_name(other))
+            text!("It will be restarted after {}", view.guest_name(other))
         }
         Some(RestartObstacle::Busy) => "It is not restarted while it migrates or shuts down".into(),
         None if status.restarts == 0 => "It will be restarted".into(),
-        None => format!(
+        None => text!(
             "It will be restarted again after a back-off of {} s; `hearth guest restart {name}` does that now",
             status.backoff().0 / 1_000_000
         ),

@@ -7,7 +7,7 @@ use cluster_proto::wire::codec::whole;
 
 use super::silent::ask_owners;
 use crate::base::ids::identifiers;
-use crate::{ActionId, Advice, Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 identifiers! {
     /// Why a running guest is dead, or seems so.
@@ -41,29 +41,24 @@ impl SymptomId {
     }
 
     /// The fact, and what to do about it.
-    pub(crate) fn explain(
-        self,
-        guest: &str,
-        is_container: bool,
-        advice: &mut Vec<Advice>,
-    ) -> String {
+    pub(crate) fn explain(self, guest: &str, is_container: bool) -> Text {
         let (console, restart) = (
-            format!("`hearth guest console {guest}`"),
-            ActionId::Restart.offer(guest, advice),
+            advice!("hearth guest console {guest}"),
+            advice!("hearth guest restart {guest}"),
         );
         let remedy = match self {
-            Self::KernelPanic => format!("{console} shows why, and {restart} boots it again"),
-            Self::FirmwareCrash => format!(
+            Self::KernelPanic => text!("{console} shows why, and {restart} boots it again"),
+            Self::FirmwareCrash => text!(
                 "{console} shows where. If that recurs after {restart}, it needs another `firmware` or disk image"
             ),
             _ if is_container => {
-                format!("If `hearth guest logs {guest}` gets no answer, {restart} boots it again")
+                text!("If `hearth guest logs {guest}` gets no answer, {restart} boots it again")
             }
             _ => {
-                format!("Press Enter in {console}. If it does not react, {restart} boots it again")
+                text!("Press Enter in {console}. If it does not react, {restart} boots it again")
             }
         };
-        format!("{}. {remedy}", self.fact())
+        text!("{}. {remedy}", self.fact())
     }
 }
 

@@ -20,7 +20,7 @@ use crate::operations::containers::cleanup::remove_unused;
 use crate::operations::replicas::{board_names, boards_of, names_of};
 use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request, impl_plan, stale_plan};
-use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Text, Wait, Waited};
 
 /// How long a guest may take to stop or to start.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -109,7 +109,7 @@ impl Request for Power {
             .is_some_and(|it| client.unix_ms().abs_diff(it) < START_ALLOWANCE_MS);
         let loses_memory = view.is_owned(guest) && !has_just_started;
         let loss = loses_memory
-            .then(|| Loss::new(LossKind::Memory, name, format!("{name} loses its memory")));
+            .then(|| Loss::new(LossKind::Memory, name, text!("{name} loses its memory")));
         let step = match self.request.force {
             true => format!(
                 "{verb} {name} by pulling its plug: it loses what it has not written to its disks"
@@ -169,8 +169,8 @@ impl Request for Power {
                 PowerAction::Restart => false,
             };
             return Ok(Done::new(match is_so_already {
-                true => format!("{name} {result} already"),
-                false => format!("{name} {intent}"),
+                true => text!("{name} {result} already"),
+                false => text!("{name} {intent}"),
             }));
         }
         let mut ending = None;
@@ -179,7 +179,7 @@ impl Request for Power {
             let Some(now) = view.state.guest(guest) else {
                 // A group deletes a retiring member as soon as it has stopped.
                 return Vec::from_iter(
-                    (action != PowerAction::Stop).then(|| format!("{name} is gone")),
+                    (action != PowerAction::Stop).then(|| text!("{name} is gone")),
                 );
             };
             let is_old_instance =
@@ -193,7 +193,7 @@ impl Request for Power {
         Ok(Done::after(
             waited,
             Ending::answer(ending, name, result),
-            format!("{name} {intent} as soon as it can; the cluster keeps trying:"),
+            text!("{name} {intent} as soon as it can; the cluster keeps trying:"),
         ))
     }
 }
@@ -246,7 +246,7 @@ impl Request for DeleteGuest {
         let guest = view.guest_named(name)?;
         client.permit(&view, guest, Use::Stop)?;
         if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_active(guest)) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
             "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
         )));
         }
@@ -288,12 +288,12 @@ impl Request for DeleteGuest {
         let name = &self.name;
         submit(client, Operation::DeleteGuest { guest })?;
         if let Some(hint) = shrink_hint(&view, guest) {
-            return Ok(Done::new(format!(
+            return Ok(Done::new(text!(
                 "deleted guest {name}; its group makes a new member ({hint})"
             )));
         }
         let state = &view.state;
-        let mut done = format!("deleted guest {name}");
+        let mut done = text!("deleted guest {name}");
         for (_, service) in state
             .services()
             .filter(|it| state.backends(it.0).has(guest))
@@ -307,29 +307,31 @@ impl Request for DeleteGuest {
         let removed = client.uncancellable(|client| volumes.remove(client));
         done += &removed.map_err(|error| {
             error.map_message(|why| {
-                format!("{done}, but {why}. `hearth volume list` shows the volumes that are left")
+                text!("{done}, but {why}. `hearth volume list` shows the volumes that are left")
             })
         })?;
         remove_unused(client, state);
-        done.extend(volumes.remarks.iter().map(|it| format!("\n{it}")));
+        done.extend(volumes.remarks.iter().map(|it| text!("\n{it}")));
         if state.manager(guest) == Manager::File {
-            done += "\nif cluster.toml has its table, remove that, or the next `hearth apply` creates it again";
+            done += text!(
+                "\nif cluster.toml has its table, remove that, or the next `hearth apply` creates it again"
+            );
         }
         Ok(Done::new(done))
     }
 }
 
 /// A clause that says where a deleted guest's volumes are.
-fn kept_volumes(view: &ClusterView, guest: GuestId) -> String {
+fn kept_volumes(view: &ClusterView, guest: GuestId) -> Text {
     let mut volumes = Vec::from_iter(names_of(&view.state, guest).iter().map(ToString::to_string));
     volumes.retain(|it| !(view.state.is_container(guest) && is_image_volume(it)));
     let boards = board_names(view, boards_of(&view.state, guest));
     match &volumes[..] {
-        [] => String::new(),
+        [] => Text::default(),
         [one] => {
-            format!("; kept its volume {one} on {boards} (`hearth volume remove {one}` removes it)")
+            text!("; kept its volume {one} on {boards} (`hearth volume remove {one}` removes it)")
         }
-        all => format!(
+        all => text!(
             "; kept its volumes {} on {boards} (`hearth volume remove` removes them)",
             listed(all, "and")
         ),
@@ -347,7 +349,7 @@ pub fn wake(client: &mut Client, name: &str) -> Result<Done> {
     let home = home.filter(|it| it.phase == Phase::Running);
     let Some(board) = home.map(|it| it.owner) else {
         return Err(
-            Code::Conflict.error(format!("{name} does not run: {}", view.start_advice(guest)))
+            Code::Conflict.error(text!("{name} does not run: {}", view.start_advice(guest)))
         );
     };
     if !view.is_asleep(guest) {
@@ -394,42 +396,42 @@ pub(super) fn find_for(
 }
 
 /// What `action` means for a guest's services and its group.
-pub(super) fn warnings_for(view: &ClusterView, guest: GuestId, action: PowerAction) -> Vec<String> {
+pub(super) fn warnings_for(view: &ClusterView, guest: GuestId, action: PowerAction) -> Vec<Text> {
     let mut warnings = Vec::new();
     if action != PowerAction::Start {
         warnings.extend(outages(view, guest));
     }
     if action == PowerAction::Stop {
         let hint = shrink_hint(view, guest);
-        warnings.extend(hint.map(|it| format!("a group does not replace a stopped member; {it}")));
+        warnings.extend(hint.map(|it| text!("a group does not replace a stopped member; {it}")));
     }
     warnings
 }
 
 /// Says why a stop or restart does not take effect while the guest's board is absent.
-fn absent_board_warning(view: &ClusterView, guest: GuestId, action: PowerAction) -> Option<String> {
+fn absent_board_warning(view: &ClusterView, guest: GuestId, action: PowerAction) -> Option<Text> {
     let owner = view.owner(guest).filter(|_| action != PowerAction::Start)?;
     let (name, board) = (view.guest_name(guest), view.board_name(owner));
     if !view.state.awaits_board(guest) {
         let left_s = view.grace_left_s(owner).filter(|_| !view.is_heard(owner));
         let grace = left_s.map(|it| {
-            format!("that waits for up to {it} s, the `rejoin_grace` of {board}; `hearth drain {board}` ends the grace")
+            text!("that waits for up to {it} s, the `rejoin_grace` of {board}; `hearth drain {board}` ends the grace")
         });
         return view.arm_advice(owner).or(grace);
     }
     (action == PowerAction::Restart && !fits_elsewhere(&view.state, guest, owner))
-        .then(|| format!("no other board can run {name}, so it boots only when {board} returns"))
+        .then(|| text!("no other board can run {name}, so it boots only when {board} returns"))
 }
 
 /// Warnings for the services that have no other healthy back end than this guest.
-fn outages(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = String> {
+fn outages(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = Text> {
     let name = view.guest_name(guest);
     let alone = view
         .state
         .services()
         .filter(move |it| it.1.healthy.iter().eq([guest]));
     alone.map(move |it| {
-        format!(
+        text!(
             "{name} was the last healthy back end of service {}, whose clients are now refused",
             it.1.spec.name
         )
@@ -437,9 +439,9 @@ fn outages(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = String> {
 }
 
 /// How to get rid of a guest for good, if it is a member of a group.
-fn shrink_hint(view: &ClusterView, guest: GuestId) -> Option<String> {
+fn shrink_hint(view: &ClusterView, guest: GuestId) -> Option<Text> {
     let group = view.group_name(view.state.group_of(guest)?);
-    Some(format!(
+    Some(text!(
         "`hearth group {group} --size N` makes the group smaller"
     ))
 }

@@ -5,7 +5,7 @@ use cluster_proto::state::types::{Digest, Manager, Phase};
 use hearth_pack::FullClusterState;
 
 use crate::operations::volumes::catalog::disk_report;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Whether any board holds an image.
 pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
@@ -66,22 +66,26 @@ pub(crate) fn pools_without_room(client: &mut Client, view: &ClusterView) -> Res
 }
 
 /// The cause and the remedy, if a guest cannot start for lack of an image.
-pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
+pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<Text> {
     let has_started = !matches!(state.guest(id)?.phase, Phase::Unowned | Phase::Starting);
     if has_started || state.images_of(id).all(|it| is_held(state, it)) {
         return None;
     }
     let remedy = match state.groups().find(|it| it.1.outdated.has(id)) {
-        Some(_) => "`hearth apply --restart` replaces this outdated member",
-        None if state.manager(id) == Manager::Kubernetes => "the site's operator uploads it again",
-        None if state.machine_options(id).has_firmware() => "`hearth apply` uploads it again",
-        None => "`hearth apply` uploads it again if cluster.toml names it",
+        Some(_) => text!("`hearth apply --restart` replaces this outdated member"),
+        None if state.manager(id) == Manager::Kubernetes => {
+            "the site's operator uploads it again".into()
+        }
+        None if state.machine_options(id).has_firmware() => {
+            text!("`hearth apply` uploads it again")
+        }
+        None => text!("`hearth apply` uploads it again if cluster.toml names it"),
     };
     let cause = match state.disks.pools.is_empty() {
         true => "without pools, a power cut loses uploaded images",
         false => "no intact copy has been found in a pool so far",
     };
-    Some(format!(
+    Some(text!(
         "it needs an image that no board has ({cause}): {remedy}"
     ))
 }

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::identifiers;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 identifiers! {
     /// The rule by which frames were dropped.
@@ -149,12 +149,14 @@ impl NicStats {
     }
 
     /// Explains the dropped frames, with a sentence for each rule.
-    pub fn notes(&self) -> impl Iterator<Item = String> {
+    pub fn notes(&self) -> impl Iterator<Item = Text> {
         self.dropped.iter().map(|it| {
             let frames = if it.frames == 1 { "frame" } else { "frames" };
-            let mut note = format!(
+            let mut note = text!(
                 "its NIC {}: {} {frames} dropped that {}",
-                self.mac, it.frames, it.why
+                self.mac,
+                it.frames,
+                it.why
             );
             if let Some(from) = &it.from {
                 note += &format!(", the last from {from}");

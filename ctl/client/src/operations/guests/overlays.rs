@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::silent::ask_owners;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// The usage of an overlay, which holds a guest's writes to a disk image in memory.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -74,11 +74,11 @@ impl OverlayUsage {
     }
 
     /// What is wrong, and what to do.
-    pub fn notes(&self) -> [String; 2] {
+    pub fn notes(&self) -> [Text; 2] {
         let (disk, most) = (&self.disk, self.overlay_mib);
         [
-            self.trouble(),
-            format!(
+            self.trouble().into(),
+            text!(
                 "to enlarge it, set `overlay = {}` under the [[guest.disk]] of {disk}, or remove that key to make the \
                  whole disk writable. Then run `hearth apply`, and restart the guest. Deleting files frees space only \
                  if the disk is mounted with `discard`",

@@ -25,14 +25,14 @@ impl OwnVolumes {
     pub fn check(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Self> {
         let (state, name) = (&view.state, view.guest_name(guest));
         let obstacle = match state.manager(guest) {
-            Manager::Kubernetes => Some(format!(
+            Manager::Kubernetes => Some(text!(
                 "Kubernetes manages {name}: delete its manifest, or take it over with `hearth guest release {name}`"
             )),
-            Manager::Group => Some(format!(
+            Manager::Group => Some(text!(
                 "{name} is a member of a group, which deletes its volumes itself"
             )),
             _ => (view.is_active(guest))
-                .then(|| format!("{name} runs: `hearth guest shutdown {name}` ends it")),
+                .then(|| text!("{name} runs: `hearth guest shutdown {name}` ends it")),
         };
         if let Some(why) = obstacle {
             return Err(refusal(Code::Conflict, why));

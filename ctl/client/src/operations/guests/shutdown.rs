@@ -17,7 +17,7 @@ use crate::cluster::wait::wait_asking;
 use crate::cluster::words::duration_text;
 use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Text, Wait};
 
 /// How long a request without force stays in effect, unless the client waits longer. It covers a slow shutdown, and
 /// ends soon enough that the operator still remembers it.
@@ -53,7 +53,7 @@ pub(crate) struct Shutdown {
     /// False if it is paused or dead.
     can_react: bool,
     timeout_s: u16,
-    warnings: Vec<String>,
+    warnings: Vec<Text>,
 }
 
 /// Plans to shut a guest down, or to reboot it.
@@ -82,7 +82,7 @@ impl ShutdownRequest {
         })
     }
 
-    fn plug_advice(&self, can_react: bool) -> String {
+    fn plug_advice(&self, can_react: bool) -> Text {
         let caution = if can_react {
             "; run `sync` in it first"
         } else {
@@ -90,8 +90,8 @@ impl ShutdownRequest {
         };
         let name = &self.guest;
         match self.reboot {
-            true => format!("`hearth guest restart {name} --force` pulls its plug{caution}"),
-            false => format!("`hearth guest stop {name} --force` pulls its plug{caution}"),
+            true => text!("`hearth guest restart {name} --force` pulls its plug{caution}"),
+            false => text!("`hearth guest stop {name} --force` pulls its plug{caution}"),
         }
     }
 }
@@ -112,19 +112,17 @@ impl Request for ShutdownRequest {
         let guest = find_for(client, &view, name, action)?;
         if self.reboot && !view.is_owned(guest) {
             return Err(
-                Code::Conflict.error(format!("{name} does not run: {}", view.start_advice(guest)))
+                Code::Conflict.error(text!("{name} does not run: {}", view.start_advice(guest)))
             );
         }
         let mut warnings = warnings_for(&view, guest, action);
         let mut symptoms = super::health::ask(client, &view)?.into_iter();
         let death = symptoms.find(|it| it.0 == guest && it.1.is_certain());
-        let wait = view
-            .failover_wait(guest)
-            .map(|wait| format!("it is {wait}"));
+        let wait = view.failover_wait(guest).map(|wait| text!("it is {wait}"));
         let obstacle = wait.or(death.map(|it| it.1.fact().into()));
         let can_react = obstacle.is_none();
         warnings.extend(obstacle.map(|why| {
-            format!(
+            text!(
                 "{name} cannot react to its button: {why}. {}",
                 self.plug_advice(can_react)
             )
@@ -137,14 +135,14 @@ impl Request for ShutdownRequest {
         };
         let loss = self.force_after_s.map(|_| match awaits_board {
             true => {
-                format!("{name} loses its memory at once, since its board is out of the cluster")
+                text!("{name} loses its memory at once, since its board is out of the cluster")
             }
-            false => format!(
+            false => text!(
                 "{name} loses its memory unless it shuts down within {}",
                 duration_text(timeout_s)
             ),
         });
-        let effects = Effects::step(format!("press the power button of {name}, and {then}"))
+        let effects = Effects::step(text!("press the power button of {name}, and {then}"))
             .losing_in(&view, loss.map(|it| Loss::new(LossKind::Memory, name, it)));
         let request = self.clone();
         Ok((
@@ -179,7 +177,7 @@ impl Request for ShutdownRequest {
         }
         if !self.wait.waits() {
             let verb = if self.reboot { "reboot" } else { "shut down" };
-            return Ok(Done::new(format!(
+            return Ok(Done::new(text!(
                 "{name} is asked to {verb}; `hearth events` shows the outcome"
             )));
         }
@@ -215,7 +213,7 @@ struct Watch<'a> {
 
 impl Watch<'_> {
     /// What is still pending, after the client has waited so long.
-    fn poll(&mut self, view: &ClusterView, elapsed: Duration) -> Result<Vec<String>> {
+    fn poll(&mut self, view: &ClusterView, elapsed: Duration) -> Result<Vec<Text>> {
         let Shutdown {
             request, guest: id, ..
         } = self.plan;
@@ -232,9 +230,9 @@ impl Watch<'_> {
         if let Some(progress) = progress(view, *id) {
             let hint = (elapsed > USUAL_SHUTDOWN).then(|| {
                 if view.state.is_container(*id) {
-                    return format!("the container is slow to stop: see `hearth guest logs {name}`");
+                    return text!("the container is slow to stop: see `hearth guest logs {name}`");
                 }
-                format!(
+                text!(
                     "{name} has not reacted, or is slow: `hearth guest console {name}` shows which. It needs a program \
                      that handles the button, such as systemd-logind or acpid"
                 )
@@ -248,16 +246,16 @@ impl Watch<'_> {
         match self.ending {
             _ if !request.reboot && is_stopped(view, *id) => Ok(Vec::new()),
             _ if !self.has_begun => Ok(explanation()),
-            Some(Ending::NoButton { .. }) if !is_forced => Err(Code::Unsupported.error(format!(
+            Some(Ending::NoButton { .. }) if !is_forced => Err(Code::Unsupported.error(text!(
                 "{name} has no power button, because it was booted on an older guest machine; it gets one when it \
                  next starts. {}",
                 request.plug_advice(self.plan.can_react)
             ))),
-            Some(Ending::Ignored) if !is_forced => Err(Code::Timeout.error(format!(
+            Some(Ending::Ignored) if !is_forced => Err(Code::Timeout.error(text!(
                 "{name} did not react to its power button, which is no longer pressed. {}",
                 request.plug_advice(self.plan.can_react)
             ))),
-            _ if is_overruled => Err(Code::Conflict.error(format!(
+            _ if is_overruled => Err(Code::Conflict.error(text!(
                 "another command for {name} came in between: see `hearth events`"
             ))),
             _ if guest.phase == Phase::Running && view.state.epoch(*id) > self.epoch => Ok(Vec::new()),
@@ -285,12 +283,12 @@ impl Watch<'_> {
         Ending::answer(self.ending, &request.guest, state)
     }
 
-    fn unfinished_text(&self) -> String {
+    fn unfinished_text(&self) -> Text {
         let request = &self.plan.request;
         let name = &request.guest;
         match self.ending {
-            Some(_) => format!("{name} is off, and the cluster does the rest:"),
-            None => format!(
+            Some(_) => text!("{name} is off, and the cluster does the rest:"),
+            None => text!(
                 "{name} has not shut down yet. `hearth guest start {name}` withdraws the request, and {}:",
                 request.plug_advice(self.plan.can_react)
             ),

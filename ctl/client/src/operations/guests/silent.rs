@@ -6,7 +6,7 @@ use cluster_proto::service::silent::SilentGuests;
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_pack::container::MIN_MEMORY_MIB;
 
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Queries the silent guests of all boards or of `only` one, with the seconds for which each has run.
 pub(crate) fn ask(
@@ -53,10 +53,10 @@ pub(crate) fn ask_owners<T>(
 }
 
 /// Describes the symptom, and what to try.
-pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
+pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [Text; 2] {
     let guest = view.guest_name(id);
     [
-        format!(
+        text!(
             "it has run for {seconds} s without a sign of life: no console output, no active virtio driver, and no \
              network traffic"
         ),
@@ -64,12 +64,12 @@ pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
             "UEFI firmware normally prints within seconds. It needs at least 128 MiB of `memory`, and a `firmware` \
              file must be a build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
         } else if view.state.is_container(id) {
-            format!(
+            text!(
                 "a container's kernel needs at least {MIN_MEMORY_MIB} MiB: `hearth guest set {guest} --memory 256M \
                  --restart` gives it more, and `hearth guest update {guest}` gives it this tool's kernel"
             )
         } else {
-            format!(
+            text!(
                 "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux print its earliest \
                  messages to `hearth guest console {guest}`. A kernel that still prints nothing was not built for this \
                  machine (docs/reference/guest-machine.md): it needs the PL011 and virtio over MMIO, as for QEMU's \

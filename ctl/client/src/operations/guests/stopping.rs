@@ -18,7 +18,7 @@ use crate::cluster::wait::wait_until;
 use crate::cluster::words::{self, duration_text};
 use crate::operations::containers::definition::settings_of;
 use crate::operations::why;
-use crate::{Client, ClusterView, Result, Waited};
+use crate::{Advice, Client, ClusterView, Result, Text, Waited};
 
 /// How long a container's init may take to save its data after the container's own `stop_timeout`, in seconds.
 const UNMOUNT_ALLOWANCE_S: u64 = 60;
@@ -142,7 +142,7 @@ pub fn record_timeouts(client: &mut Client, guests: GuestSet) {
         if timeout_s > view.state.stop_timeout_s(guest)
             && let Err(why) = submit(client, Operation::SetStopTimeout { guest, timeout_s })
         {
-            client.note(format!(
+            client.note(text!(
                 "a drain, group or check gives {} only {} to shut down: {why}",
                 view.guest_name(guest),
                 duration_text(view.state.stop_timeout_s(guest))
@@ -222,14 +222,14 @@ impl Ending {
 }
 
 /// Describes a guest's shutdown, if its button is being pressed.
-pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
+pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<Text> {
     let shutdown = view.state.shutdown(guest)?;
     let otherwise = match shutdown.mode {
         ShutdownMode::Request => "it is left running",
         ShutdownMode::Force | ShutdownMode::Stop => "its plug is pulled",
         ShutdownMode::Withdrawn => return None,
     };
-    Some(format!(
+    Some(text!(
         "{} is asked to shut down: its power button is pressed for up to {}, and then {otherwise}",
         view.guest_name(guest),
         duration_text(shutdown.timeout_s)
@@ -237,9 +237,9 @@ pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
 }
 
 /// The command to advise for stopping a guest.
-pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> String {
+pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> Advice {
     let name = state.guest(guest).map_or("", |it| &it.name);
-    format!("hearth guest stop {name} --wait")
+    advice!("hearth guest stop {name} --wait")
 }
 
 /// The longest that a guest may now take before its plug is pulled. Waits must not give up earlier.

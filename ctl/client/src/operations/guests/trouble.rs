@@ -5,16 +5,16 @@ use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
 use super::{checks, lost_images};
-use crate::ClusterView;
 use crate::base::ids::TroubleId;
 use crate::base::trouble::Trouble;
 use crate::cluster::words;
 use crate::operations::power::order;
 use crate::operations::protection::obstacles;
 use crate::operations::replicas;
+use crate::{ClusterView, Text};
 
 /// What is wrong with a guest.
-pub(crate) fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<String> {
+pub(crate) fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<Text> {
     diagnose_guest(view, id, guest).map(|it| it.text)
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
     Some(match (guest.wanted, guest.phase) {
         // This wait has no end, so it must raise the alerts of a guest that is down.
         _ if let Some((kind, why)) = obstacle_to_failover(view, id) => {
-            kind.with(format!("paused until {} returns; {why}", owner()))
+            kind.with(text!("paused until {} returns; {why}", owner()))
         }
         _ if let Some(wait) = view.failover_wait(id) => TroubleId::BoardSilent.with(wait),
         (Wanted::Running, Phase::Running)
@@ -122,7 +122,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
 }
 
 /// What keeps a guest that waits for its fenced board from starting on another, apart from its `failover_delay`.
-fn obstacle_to_failover(view: &ClusterView, id: GuestId) -> Option<(TroubleId, String)> {
+fn obstacle_to_failover(view: &ClusterView, id: GuestId) -> Option<(TroubleId, Text)> {
     if !view.state.awaits_board(id) {
         return None;
     }
@@ -134,8 +134,8 @@ fn obstacle_to_failover(view: &ClusterView, id: GuestId) -> Option<(TroubleId, S
     }
 }
 
-fn unplaceable_text(view: &ClusterView, id: GuestId) -> String {
-    format!(
+fn unplaceable_text(view: &ClusterView, id: GuestId) -> Text {
+    text!(
         "no board can run it: {} (`hearth why {}` lists each board's reason)",
         nearest_fit(view, id),
         view.guest_name(id)
@@ -143,7 +143,7 @@ fn unplaceable_text(view: &ClusterView, id: GuestId) -> String {
 }
 
 /// Describes the verdict of the board that comes closest to being able to run a guest.
-pub(crate) fn nearest_fit(view: &ClusterView, id: GuestId) -> String {
+pub(crate) fn nearest_fit(view: &ClusterView, id: GuestId) -> Text {
     let rank = |verdict: &Verdict| match verdict {
         Verdict::Memory { .. } | Verdict::Full => 0,
         Verdict::Apart(_) => 1,

@@ -14,7 +14,7 @@ use crate::base::ids::ReasonId;
 use crate::cluster::submit::refusal_code;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words;
-use crate::{Client, ClusterView, Code, Result, Waited};
+use crate::{Client, ClusterView, Code, Result, Text, Waited};
 
 /// How often the progress within one pre-copy round is reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub struct Migration {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationReport {
     /// A summary sentence.
-    pub done: String,
+    pub done: Text,
     /// The guest's name.
     pub guest: String,
     /// The source board.
@@ -178,7 +178,7 @@ pub fn propose(
         return Ok(());
     };
     let text = stage::refusal(&client.view()?, guest, to, why);
-    Err(refusal_code(why).error(format!("the cluster refuses: {text}")))
+    Err(refusal_code(why).error(text!("the cluster refuses: {text}")))
 }
 
 /// A migration as this client has seen it so far. All times count from the request.
@@ -195,7 +195,7 @@ struct ProgressLine {
     stage: Stage,
     progress: Option<MigrationProgress>,
     at: Duration,
-    text: String,
+    text: Text,
 }
 
 impl Tracker {
@@ -226,7 +226,7 @@ impl Tracker {
     }
 
     /// The progress as a sentence. It changes with each stage, round and step, and otherwise once per interval.
-    fn line(&mut self, now: Duration) -> String {
+    fn line(&mut self, now: Duration) -> Text {
         let progress = &self.report.progress;
         let position = |it: &Option<MigrationProgress>| it.clone().map(|it| (it.rounds, it.step));
         self.last_line.take_if(|last| {
@@ -247,8 +247,8 @@ impl Tracker {
     fn unfinished(&self) -> MigrationReport {
         let guest = &self.report.guest;
         let done = match self.stage {
-            Stage::HandedOver => format!("{}, and does not run there yet", self.report.done),
-            _ => format!(
+            Stage::HandedOver => text!("{}, and does not run there yet", self.report.done),
+            _ => text!(
                 "{}, and keeps migrating; `hearth migrate {guest} --cancel` cancels that",
                 self.report.done
             ),
@@ -274,43 +274,43 @@ fn report(
     let epoch = watched.next_epoch();
     let there = to.as_deref().unwrap_or("another board");
     let seconds = after.map(|after| (after.as_secs_f64() * 10.0).round() / 10.0);
-    let took = seconds.map_or_else(String::new, |seconds| format!(", after {seconds:.1} s"));
-    let where_is = format!("`hearth why {guest}` says where it is");
+    let took = seconds.map_or_else(Text::default, |seconds| text!(", after {seconds:.1} s"));
+    let where_is = text!("`hearth why {guest}` says where it is");
     let (outcome, reason, done) = match stage {
         Stage::Ordered | Stage::Copying => (
             MigrationOutcome::Moving,
             None,
-            format!("{guest} moves from {from} to {there} while it runs"),
+            text!("{guest} moves from {from} to {there} while it runs"),
         ),
         Stage::HandedOver => (
             MigrationOutcome::Moving,
             None,
-            format!("{guest} was handed over to {there}{took}"),
+            text!("{guest} was handed over to {there}{took}"),
         ),
         Stage::Moved => (
             MigrationOutcome::Moved,
             None,
-            format!("{guest} has moved from {from} to {there}{took}"),
+            text!("{guest} has moved from {from} to {there}{took}"),
         ),
         Stage::Aborted(why) => {
             let why = words::abort_reason(why);
-            let done = format!("{guest} stays on {from}{took}: {why}");
+            let done = text!("{guest} stays on {from}{took}: {why}");
             (MigrationOutcome::Stays, Some(why), done)
         }
         Stage::Ended { handed, reason } => {
             let why = words::reason(reason);
             let what = if handed {
-                format!("was handed over to {there}, and did not resume there")
+                text!("was handed over to {there}, and did not resume there")
             } else {
-                format!("did not move, and left {from} otherwise{took}")
+                text!("did not move, and left {from} otherwise{took}")
             };
-            let done = format!("{guest} {what}: {why} ({where_is})");
+            let done = text!("{guest} {what}: {why} ({where_is})");
             (MigrationOutcome::Lost, Some(why), done)
         }
         Stage::Gone => (
             MigrationOutcome::Lost,
             None,
-            format!("{guest} has been deleted"),
+            text!("{guest} has been deleted"),
         ),
     };
     let handed = matches!(
@@ -356,7 +356,7 @@ mod tests {
         (scene, tracker)
     }
 
-    fn seen(tracker: &mut Tracker, scene: &Scene, millis: u64) -> String {
+    fn seen(tracker: &mut Tracker, scene: &Scene, millis: u64) -> Text {
         tracker.update(&scene.0, Duration::from_millis(millis));
         tracker.report.done.clone()
     }

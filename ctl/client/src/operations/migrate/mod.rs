@@ -20,7 +20,7 @@ use crate::operations::volumes::relocate::NewReplica;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Done, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Result, Text, Wait};
 
 pub use follow::{MigrationOutcome, MigrationReport};
 
@@ -176,21 +176,21 @@ pub fn cancel(client: &mut Client, guest: &str) -> Result<Done> {
 }
 
 /// Describes a cancelled migration, given the view from before the cancellation.
-fn cancelled_text(view: &ClusterView, id: GuestId) -> String {
+fn cancelled_text(view: &ClusterView, id: GuestId) -> Text {
     let name = view.guest_name(id);
     let Some(guest) = view.state.guest(id) else {
-        return format!("{name} has been deleted");
+        return text!("{name} has been deleted");
     };
     let on = view.board_name(guest.owner);
     let to = guest.moving.as_ref().map(|order| view.board_name(order.to));
     let to = to.map_or_else(String::new, |to| format!(" to {to}"));
     let board = view.state.board(guest.owner);
     let again = if board.is_some_and(|board| board.drained) {
-        format!("; {on} is drained, so it is moved again after a pause: `hearth undrain {on}`")
+        text!("; {on} is drained, so it is moved again after a pause: `hearth undrain {on}`")
     } else {
-        String::new()
+        Text::default()
     };
-    format!("{name} stays on {on}: its migration{to} is cancelled{again}")
+    text!("{name} stays on {on}: its migration{to} is cancelled{again}")
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::stage::MigrationWatch;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Bytes of a megabyte.
 const MB: f64 = 1e6;
@@ -83,9 +83,9 @@ impl fmt::Display for MigrationProgress {
 }
 
 /// Appends the progress to a sentence about a migration.
-pub fn with_progress(text: String, progress: &Option<MigrationProgress>) -> String {
+pub fn with_progress(text: Text, progress: &Option<MigrationProgress>) -> Text {
     match progress {
-        Some(progress) => format!("{text} ({progress})"),
+        Some(progress) => text!("{text} ({progress})"),
         None => text,
     }
 }

@@ -4,9 +4,9 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, Index, MigrationId};
 use cluster_proto::placement::{Verdict, choose_live, pinned_by_volume, verdict, verdict_live};
 use cluster_proto::state::types::{Denied, Event, EventKind, Guest, Origin, Phase, Reason, Wanted};
 
-use crate::ClusterView;
 use crate::cluster::words;
 use crate::operations::guests::stopping::stop_command;
+use crate::{ClusterView, Text};
 
 /// Why a running guest's latest migration was aborted, unless another one is in flight.
 pub fn abort_reason(guest: &Guest) -> Option<Reason> {
@@ -182,22 +182,22 @@ impl MigrationWatch {
 }
 
 /// Explains why the cluster refuses to start or cancel a migration of guest `id`, and what to do.
-pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied) -> String {
+pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied) -> Text {
     let Some(guest) = view.state.guest(id) else {
-        return words::denied(why).into();
+        return words::denied(why);
     };
     let name = &guest.name;
     let on = view.board_name(guest.owner);
     match why {
         Denied::NotRunning => not_running(name, &on, guest),
-        Denied::AlreadyThere => format!(
+        Denied::AlreadyThere => text!(
             "{name} is on {on} already; without --to it moves to the board that suits it best"
         ),
         Denied::LocalVolume => {
             let holder = pinned_by_volume(&view.state, id).map_or(on, |at| view.board_name(at));
-            format!(
+            text!(
                 "a local volume of {name} is on {holder}, so it can run only there. If {holder} is to be switched off, \
-                 shut {name} down first (`{}`)",
+                 shut {name} down first ({})",
                 stop_command(&view.state, id)
             )
         }
@@ -205,25 +205,25 @@ pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied
         Denied::Moving => {
             let order = guest.moving.as_ref();
             let to = order.map_or_else(|| "another board".into(), |it| view.board_name(it.to));
-            format!(
+            text!(
                 "{name} is on its way to {to}: wait for that (`hearth why {name}` shows it), or cancel it first (`hearth migrate {name} --cancel`)"
             )
         }
         Denied::NotMoving if guest.phase == Phase::Unowned => {
-            format!("{name} is not migrating: it does not run")
+            text!("{name} is not migrating: it does not run")
         }
-        Denied::NotMoving => format!(
+        Denied::NotMoving => text!(
             "{name} is not migrating: it is {} on {on}",
             words::phase(guest.phase)
         ),
-        other => words::denied(other).into(),
+        other => words::denied(other),
     }
 }
 
-fn not_running(name: &str, on: &str, guest: &Guest) -> String {
+fn not_running(name: &str, on: &str, guest: &Guest) -> Text {
     let what = match (guest.phase, guest.wanted) {
         (Phase::Unowned, Wanted::Stopped) => {
-            return format!(
+            return text!(
                 "{name} is stopped, and only a running guest can migrate: `hearth guest start {name}` starts it"
             );
         }
@@ -231,13 +231,13 @@ fn not_running(name: &str, on: &str, guest: &Guest) -> String {
         (Phase::Running, _) => format!("is paused on {on}"),
         (phase, _) => format!("is {} on {on}", words::phase(phase)),
     };
-    format!(
+    text!(
         "{name} {what}, and only a running guest can migrate: `hearth why {name}` says what it waits for; try again then"
     )
 }
 
 /// Says what keeps a running guest from `to`, or from every other board, and what to do.
-fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>) -> String {
+fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>) -> Text {
     let name = &guest.name;
     let others = view.state.boards().map(|(board, _)| board);
     let others = others.filter(|board| *board != guest.owner);
@@ -251,23 +251,23 @@ fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>)
         .collect();
     let fits = |(_, verdict): &(BoardId, Verdict)| matches!(verdict, Verdict::Fits { .. });
     if verdicts.iter().any(fits) {
-        return format!("no board could take {name} just now, but one can now: try again");
+        return text!("no board could take {name} just now, but one can now: try again");
     }
     let board = |board: BoardId| view.board_name(board);
     let reasons = verdicts.iter().map(|(at, verdict)| {
         let guest = |guest| view.guest_name(guest);
-        format!("{} {}", board(*at), words::verdict(verdict, &board, &guest))
+        text!("{} {}", board(*at), words::verdict(verdict, &board, &guest))
     });
     let reasons: Vec<_> = reasons.collect();
     let mut text = match reasons.len() {
-        0 => format!("there is no other board than {}", board(guest.owner)),
-        _ => format!(
+        0 => text!("there is no other board than {}", board(guest.owner)),
+        _ => text!(
             "no board can take {name} while it runs: {}",
-            reasons.join("; ")
+            Text::join(&reasons, "; ")
         ),
     };
     if to.is_some() {
-        text = reasons.join("; ");
+        text = Text::join(&reasons, "; ");
     }
     let class = verdicts.iter().any(|(at, live)| {
         let afresh = verdict(&view.state, id, *at);
@@ -278,12 +278,12 @@ fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>)
     };
     if let Some(other) = to.and_then(|_| choose_live(&view.state, id)) {
         let other = board(other);
-        text += &format!(". {other} can take it: `hearth migrate {name} --to {other}`");
+        text += &text!(". {other} can take it: `hearth migrate {name} --to {other}`");
     } else if verdicts.iter().any(is_full) {
         text += ". A migration never displaces other guests: move or stop one there first";
     } else if class {
         let on = board(guest.owner);
-        text += &format!(
+        text += &text!(
             ". Live migration needs a board of the same class; `hearth drain {on}` restarts such guests elsewhere"
         );
     }
@@ -299,7 +299,7 @@ mod tests {
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
     /// The explanation for refusing to migrate `web`.
-    fn refused(scene: &mut Scene, to: Option<BoardId>) -> String {
+    fn refused(scene: &mut Scene, to: Option<BoardId>) -> Text {
         let why = scene.refused(Operation::Migrate {
             guest: WEB,
             to,

@@ -53,7 +53,9 @@ impl Request for SetPolicyRequest {
         if let Some(policy) = policy {
             submit(client, Operation::SetPolicy { guest, policy })?;
             if manager == Manager::File {
-                client.note("change cluster.toml too, or the next `hearth apply` undoes this");
+                client.note(text!(
+                    "change cluster.toml too, or the next `hearth apply` undoes this"
+                ));
             }
         }
         Ok(Done::new(text))

@@ -93,7 +93,7 @@ impl Policy {
     }
 
     pub(crate) fn table(&self) -> Table {
-        let (mut table, seconds) = (Table::new(), |it| format!("{it}s"));
+        let (mut table, seconds) = (Table::new(), |it: u16| format!("{it}s"));
         set(
             &mut table,
             "failover_delay",
@@ -138,7 +138,7 @@ pub(crate) fn differences(old: &GuestPolicy, new: &GuestPolicy) -> Vec<String> {
     if let Some(new) = &new.check {
         let defaults = GuestCheck::new(new.probe.clone());
         let old = old.check.as_ref().unwrap_or(&defaults);
-        let seconds = |it| format!("{it}s");
+        let seconds = |it: u16| format!("{it}s");
         all.extend([
             difference(
                 "check_startup",

@@ -24,7 +24,7 @@ use crate::cluster::words::duration_text;
 use crate::operations::guests::lost_images::pools_without_room;
 use crate::operations::guests::stopping;
 use crate::plan::executor::{Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Planned, Result, Text, Wait};
 pub use power_cut::{Readiness, prepare_power_cut};
 use watch::Watch;
 
@@ -81,7 +81,7 @@ pub fn plan_shutdown(
     let (_, (view, force_after_s, wake_after_s)) = request.check(client)?;
     if view.leader.is_none() {
         return Err(Code::NoLeader.error(
-            "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
+            text!("the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`"),
         ));
     }
     let full = pools_without_room(client, &view)?;
@@ -165,8 +165,9 @@ impl Request for ClusterShutdownRequest {
         )?;
         let mut watch = Watch::new(&view, wake_after_s.is_some());
         if !self.wait.waits() {
-            let done =
-                Done::new("the cluster is shutting down; `hearth status` shows how far it is");
+            let done = Done::new(text!(
+                "the cluster is shutting down; `hearth status` shows how far it is"
+            ));
             return Ok(watch.report(done));
         }
         let longest = longest_duration(&view, force_after_s);
@@ -174,12 +175,12 @@ impl Request for ClusterShutdownRequest {
         let waited = wait_for(client, Some(timeout), &mut |client| {
             watch.poll(client.view())
         })?;
-        let complete = format!(
+        let complete = text!(
             "the cluster has shut down, and {}",
             return_text(wake_after_s)
         );
         let incomplete = watch.unfinished_text();
-        Ok(watch.report(Done::after(waited, complete, incomplete.into())))
+        Ok(watch.report(Done::after(waited, complete, incomplete)))
     }
 }
 
@@ -200,14 +201,14 @@ pub fn cancel_shutdown(client: &mut Client) -> Result<Done> {
 }
 
 /// Says how far the cluster's shutdown is and how it ends, if there is one.
-pub fn status_line(view: &ClusterView) -> Option<String> {
+pub fn status_line(view: &ClusterView) -> Option<Text> {
     let shutdown = view.state.cluster_shutdown?;
     Some(match shutdown.stage {
-        ShutdownStage::Guests => format!(
+        ShutdownStage::Guests => text!(
             "the cluster is shutting down, and waits for {}: `hearth shutdown --cancel` keeps it running",
             order::names(&view.state, view.state.owned_guests())
         ),
-        ShutdownStage::Boards => format!(
+        ShutdownStage::Boards => text!(
             "the cluster has shut its guests down and halts its boards; it {}",
             return_text(shutdown.wake_after_s)
         ),

@@ -4,8 +4,8 @@ use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::limits::DEPENDENCY_TIMEOUT;
 use hearth_pack::FullClusterState;
 
-use crate::ClusterView;
 use crate::cluster::words;
+use crate::{ClusterView, Text};
 
 /// Splits `guests` into waves. Each guest is in the first wave that follows all guests for which it `waits`.
 fn waves(mut guests: GuestSet, waits: impl Fn(GuestId) -> GuestSet) -> Vec<GuestSet> {
@@ -47,7 +47,7 @@ pub(crate) fn names(state: &FullClusterState, guests: GuestSet) -> String {
 }
 
 /// Why the leader does not place a guest, if a shutdown or `after` is the reason.
-pub(crate) fn why_held(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn why_held(view: &ClusterView, id: GuestId) -> Option<Text> {
     let state = &view.state;
     if state.is_shutting_down() {
         return super::status_line(view);
@@ -56,7 +56,7 @@ pub(crate) fn why_held(view: &ClusterView, id: GuestId) -> Option<String> {
     let present = boards.filter(|it| state.tenure(*it).0 != 0).collect();
     let awaited = state.awaited_guests(id, present);
     (!awaited.is_empty()).then(|| {
-        format!(
+        text!(
             "it waits for {} to run and pass any health check (`after` in its configuration), for up to {}",
             names(state, awaited),
             super::duration_text((DEPENDENCY_TIMEOUT.0 / 1_000_000) as u32)

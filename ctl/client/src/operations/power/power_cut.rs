@@ -8,7 +8,7 @@ use hearth_pack::FullClusterState;
 
 use super::{ClusterShutdownRequest, UncleanGuest, plan_shutdown};
 use crate::cluster::wait::wait_for;
-use crate::{Client, Code, Plan as _, Result, Wait, Waited};
+use crate::{Client, Code, Plan as _, Result, Text, Wait, Waited};
 
 /// How long a cluster without a leader gets to elect one.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ pub enum Readiness {
     /// The guests have ended, and those that are listed did not end cleanly.
     ShutDown(Vec<UncleanGuest>),
     /// Guests may still run, for this reason.
-    NotShutDown(String),
+    NotShutDown(Text),
     /// The caller has cancelled the wait. A shutdown that has begun continues.
     Cancelled,
 }

@@ -7,7 +7,7 @@ use crate::cluster::words::duration_text;
 use crate::operations::guests::lost_images::is_durable_without;
 use crate::operations::replicas::board_names;
 use crate::plan::executor::Effects;
-use crate::{ClusterView, Loss, LossKind};
+use crate::{ClusterView, Loss, LossKind, Text};
 
 /// `full` are the boards whose pools have no room for their images.
 pub(super) fn of(
@@ -61,13 +61,13 @@ pub(super) fn of(
 pub(super) fn boards(view: &ClusterView) -> (BoardSet, BoardSet) {
     let boards = view.state.boards().filter(|it| !it.1.witness);
     let all: BoardSet = boards.map(|it| it.0).collect();
-    let will_halt = |it: &BoardId| view.is_heard(*it) && view.state.tenure(*it).0 != 0;
+    let will_halt = |it: &BoardId| view.is_heard(*it) && view.is_member(*it);
     let halting = all.iter().filter(will_halt).collect();
     (halting, all - halting)
 }
 
 /// What is only in the boards' memory.
-fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
+fn losses(view: &ClusterView, full: BoardSet) -> Vec<Text> {
     let state = &view.state;
     let mut voters = state.boards().filter(|it| it.1.votes);
     if !voters.any(|it| view.has_journal(it.0)) {
@@ -85,7 +85,7 @@ fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
         })
         .collect();
     Vec::from_iter((!lacking.is_empty()).then(|| {
-        format!(
+        text!(
             "uploaded images of {} are only in the boards' memory, and have to be uploaded again before those guests \
              can start (`hearth apply`)",
             order::names(state, lacking)

@@ -8,7 +8,7 @@ use cluster_proto::state::types::{EventKind, Reason, ShutdownStage};
 use super::{ClusterShutdownReport, UncleanGuest, order, preview};
 use crate::cluster::words;
 use crate::operations::guests::stopping;
-use crate::{ClusterView, Code, Done, Result};
+use crate::{ClusterView, Code, Done, Result, Text};
 
 pub(crate) struct Watch {
     /// The log index before the command.
@@ -39,7 +39,7 @@ impl Watch {
     ///
     /// # Errors
     /// The shutdown has ended before the boards began to halt.
-    pub fn poll(&mut self, view: Result<ClusterView>) -> Result<Vec<String>> {
+    pub fn poll(&mut self, view: Result<ClusterView>) -> Result<Vec<Text>> {
         let view = match view {
             Ok(view) => view,
             Err(error) if self.has_seen_halt && error.code == Code::Unreachable => {
@@ -52,10 +52,10 @@ impl Watch {
         match state.shutdown_stage() {
             // The boards have woken between two polls.
             None if has_resumed && self.has_seen_halt && self.boards_wake => Ok(Vec::new()),
-            None if has_resumed => Err(Code::Conflict.error(
-                "the shutdown was cancelled, or the boards have restarted: see `hearth events`",
-            )),
-            None => Ok(vec![format!(
+            None if has_resumed => Err(Code::Conflict.error(text!(
+                "the shutdown was cancelled, or the boards have restarted: see `hearth events`"
+            ))),
+            None => Ok(vec![text!(
                 "{} has not heard of the shutdown",
                 view.board_name(view.source)
             )]),
@@ -68,11 +68,13 @@ impl Watch {
                 // A board that has rebooted is fenced, and does not halt.
                 let is_on = |board: &BoardId| {
                     let entry = state.board(*board);
-                    view.is_heard(*board) && entry.is_some_and(|it| !it.witness && it.tenure.0 != 0)
+                    view.is_heard(*board)
+                        && view.is_member(*board)
+                        && entry.is_some_and(|it| !it.witness)
                 };
                 let on = state.board_set().iter().filter(is_on);
                 Ok(on
-                    .map(|it| format!("{} is flushing its disk and halting", view.board_name(it)))
+                    .map(|it| text!("{} is flushing its disk and halting", view.board_name(it)))
                     .collect())
             }
         }
@@ -99,11 +101,14 @@ impl Watch {
     }
 
     /// The sentence for a wait that has ended early.
-    pub fn unfinished_text(&self) -> &'static str {
+    pub fn unfinished_text(&self) -> Text {
         match self.has_seen_halt {
-            true => "all guests have ended, but not all boards have halted:",
+            true => "all guests have ended, but not all boards have halted:".into(),
             false => {
-                "the cluster has not shut down yet. It continues by itself, unless `hearth shutdown --cancel` stops it:"
+                text!(
+                    "the cluster has not shut down yet. It continues by itself, unless `hearth shutdown --cancel` \
+                     stops it:"
+                )
             }
         }
     }
@@ -125,11 +130,11 @@ fn absent_boards(view: &ClusterView) -> Vec<String> {
     absent.iter().map(|it| view.board_name(it)).collect()
 }
 
-fn guest_progress(view: &ClusterView, id: GuestId) -> String {
+fn guest_progress(view: &ClusterView, id: GuestId) -> Text {
     let (state, name) = (&view.state, view.guest_name(id));
     let before = order::ending_before(state, id);
     stopping::progress(view, id).unwrap_or_else(|| match before.is_empty() {
-        true => format!("{name} is stopping"),
-        false => format!("{name} shuts down after {}", order::names(state, before)),
+        true => text!("{name} is stopping"),
+        false => text!("{name} shuts down after {}", order::names(state, before)),
     })
 }

@@ -18,7 +18,7 @@ use crate::base::ids::ProtectionKind;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Planned, Result, Text, Wait};
 
 pub use checkpoints::{CheckpointRates, CheckpointStats};
 pub use obstacles::ObstacleId;
@@ -36,7 +36,7 @@ pub struct ProtectionReport {
     /// Its protection.
     pub protection: ProtectionStatus,
     /// What it costs, what is in the way, and what would help.
-    pub notes: Vec<String>,
+    pub notes: Vec<Text>,
 }
 
 /// Reports a guest's protection.
@@ -148,7 +148,7 @@ impl Request for ProtectRequest {
                 false => client.pause(POLL_INTERVAL).then_some(Code::Cancelled),
             };
             if is_hopeless || answer.done.code.is_some() {
-                answer.notes.push(format!(
+                answer.notes.push(text!(
                     "the setting stays: `hearth protect {name} --off` takes it back"
                 ));
                 return Ok(answer);
@@ -165,10 +165,10 @@ fn report(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Protec
     let kind = protection.kind;
     let done = match (protection.outlook(), &protection.lacks) {
         (Some(outlook), _) => {
-            format!("{guest} is protected ({kind}): if its board is lost, {outlook}")
+            text!("{guest} is protected ({kind}): if its board is lost, {outlook}")
         }
-        (_, Some(why)) => format!("{guest} is to be protected ({kind}), and is not yet: {why}"),
-        _ => format!(
+        (_, Some(why)) => text!("{guest} is to be protected ({kind}), and is not yet: {why}"),
+        _ => text!(
             "{guest} is not protected: if its board is lost, so is its memory (`hearth protect {guest} --on`)"
         ),
     };

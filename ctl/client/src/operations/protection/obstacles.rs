@@ -6,9 +6,9 @@ use cluster_proto::placement::{Choice, Verdict, choose, choose_standby, verdict_
 use cluster_proto::state::types::{Definition, Phase, Protection, Reason};
 use hearth_pack::protect;
 
-use crate::ClusterView;
 use crate::base::ids::identifiers;
 use crate::cluster::words;
+use crate::{ClusterView, Text};
 
 identifiers! {
     /// Why a guest has no ready standby.
@@ -84,29 +84,29 @@ pub(crate) fn why(view: &ClusterView, id: GuestId) -> Option<String> {
 }
 
 /// Like [`why`], worded as a trouble of a running guest.
-pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<Text> {
     let (why, name) = (why(view, id)?, view.guest_name(id));
-    Some(format!("not protected: {why} (`hearth why {name}`)"))
+    Some(text!("not protected: {why} (`hearth why {name}`)"))
 }
 
 /// Lists the troubles of the guests whose obstacle [`is_permanent`], or else of the other guests, worded as in the
 /// status.
-pub(crate) fn troubles(view: &ClusterView, permanent: bool) -> impl Iterator<Item = String> {
+pub(crate) fn troubles(view: &ClusterView, permanent: bool) -> impl Iterator<Item = Text> {
     let guests = view
         .state
         .guests()
         .filter(move |it| is_permanent(view, it.0) == permanent);
-    guests.filter_map(|(id, _, it)| Some(format!("guest {}: {}", it.name, trouble(view, id)?)))
+    guests.filter_map(|(id, _, it)| Some(text!("guest {}: {}", it.name, trouble(view, id)?)))
 }
 
 /// Lists the standbys that must still be set up elsewhere once the guests have left a drained board.
-pub(crate) fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<Item = String> {
+pub(crate) fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<Item = Text> {
     let state = &view.state;
     let can_leave = move |id: &GuestId| choose_standby(state, *id, BoardSet(board.bit())).is_some();
     let here = state
         .standbys_on(board)
         .filter(can_leave)
-        .map(|id| format!("the standby of {}", view.guest_name(id)));
+        .map(|id| text!("the standby of {}", view.guest_name(id)));
     let copied = state.guests().filter(|it| {
         // A guest that has just migrated is `Starting` until its new board reports, and gets its standby only then.
         let is_coming = matches!(
@@ -119,7 +119,7 @@ pub(crate) fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<I
         );
         is_coming && !is_permanent(view, it.0)
     });
-    here.chain(copied.map(|it| format!("the next standby of {}", it.2.name)))
+    here.chain(copied.map(|it| text!("the next standby of {}", it.2.name)))
 }
 
 /// Whether the guest will get no standby unless something else changes.
@@ -141,17 +141,17 @@ pub(crate) fn is_permanent(view: &ClusterView, id: GuestId) -> bool {
 }
 
 /// What keeps each board from being the standby, what became of the last one, and what to do.
-pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
+pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<Text> {
     let name = view.guest_name(id);
     let mut notes = match find_obstacle(view, id) {
         None => return Vec::new(),
         Some(Obstacle::Volumes((_, help))) => vec![help.into()],
-        Some(Obstacle::Limit(_)) => vec![format!(
+        Some(Obstacle::Limit(_)) => vec![text!(
             "migrate it (`hearth migrate {name}`), or turn protection off for another guest on its board"
         )],
         Some(Obstacle::NoBoard(own)) => {
             let help = match view.state.replicas(id) {
-                Some(_) => format!(
+                Some(_) => text!(
                     "its standby must be the board with the other copy of its volumes. Bring that online and free \
                      memory there, or move the copy (`hearth volume move {name} --to BOARD`)"),
                 None =>
@@ -166,7 +166,7 @@ pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
     let protection = view.state.protection_state(id);
     if protection.lapse != Reason::None {
         let why = words::standby_loss(protection.lapse);
-        notes.push(format!("its last standby was dropped: {why}"));
+        notes.push(text!("its last standby was dropped: {why}"));
     }
     notes
 }
@@ -184,27 +184,27 @@ fn has_replica(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
 }
 
 /// Why a board cannot be the guest's standby.
-fn board_obstacle(view: &ClusterView, id: GuestId, board: BoardId) -> String {
+fn board_obstacle(view: &ClusterView, id: GuestId, board: BoardId) -> Text {
     let name = view.board_name(board);
     match verdict_live(&view.state, id, board) {
         Verdict::NoReplica(_) if has_replica(view, id, board) => {
-            format!("{name} can be the standby when its copy of the guest's volumes is in sync")
+            text!("{name} can be the standby when its copy of the guest's volumes is in sync")
         }
         Verdict::Fits { .. } if view.state.standbys_on(board).count() >= BOARD_STANDBYS => {
-            format!("{name} is the standby of {BOARD_STANDBYS} guests, as many as a board can be")
+            text!("{name} is the standby of {BOARD_STANDBYS} guests, as many as a board can be")
         }
         Verdict::Fits { .. } => {
             let kept = view.state.standbys_on(board);
-            let kept: String = kept
+            let kept: Text = kept
                 .map(|it| {
-                    format!(
+                    text!(
                         ", and the copy of {} ({} MiB)",
                         view.guest_name(it),
                         view.state.definition(it).memory_mib
                     )
                 })
                 .collect();
-            format!("{name} has no memory for a copy beside its guests{kept}")
+            text!("{name} has no memory for a copy beside its guests{kept}")
         }
         other => view.verdict_text(board, &other),
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::checkpoints::{self, CheckpointStats};
 use super::obstacles::{self, ObstacleId};
 use crate::base::ids::ProtectionKind;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// A guest's protection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -68,14 +68,14 @@ impl ProtectionStatus {
     }
 
     /// Describes what happens if the guest's board is lost; `None` without a ready standby.
-    pub fn outlook(&self) -> Option<String> {
+    pub fn outlook(&self) -> Option<Text> {
         let standby = self.backup.as_ref().filter(|_| self.ready)?;
         Some(match self.kind {
-            _ if self.disarmed => format!("it resumes on {standby} only after `hearth arm`"),
+            _ if self.disarmed => text!("it resumes on {standby} only once failover is on again"),
             ProtectionKind::Snapshot => {
-                format!("it resumes on {standby} as it was some seconds before")
+                text!("it resumes on {standby} as it was some seconds before")
             }
-            _ => format!("it resumes on {standby} with its memory and its connections"),
+            _ => text!("it resumes on {standby} with its memory and its connections"),
         })
     }
 
@@ -90,23 +90,27 @@ impl ProtectionStatus {
     }
 
     /// What it costs, what is in the way, and what would help.
-    pub(crate) fn notes(&self, view: &ClusterView, id: GuestId) -> Vec<String> {
+    pub(crate) fn notes(&self, view: &ClusterView, id: GuestId) -> Vec<Text> {
         let mut notes = obstacles::notes(view, id);
-        notes.extend(self.measured.first_copy_left_bytes.map(|_| self.progress()));
+        notes.extend(
+            self.measured
+                .first_copy_left_bytes
+                .map(|_| self.progress().into()),
+        );
         let Some(rates) = &self.measured.checkpoints else {
             return notes;
         };
         let [lag, rate, delay, cost] = rates.cells();
-        notes.push(format!(
+        notes.push(text!(
             "checkpoints: {rate}, lag {lag}; output is delayed by {delay}; cost {cost}"
         ));
         if rates.is_too_fast() {
             let (name, waits) = (view.guest_name(id), rates.throttled_percent);
-            notes.push(format!(
+            notes.push(text!(
                 "it writes to its memory too fast for the link to its standby, and waits for that \
              {waits:.0} % of the time"
             ));
-            notes.push(format!(
+            notes.push(text!(
                 "a dedicated cluster link would help ([[board.link]] in cluster.toml), or a cap (`hearth scale {name} \
                  --cpu-cap PERCENT`)"
             ));
@@ -114,7 +118,7 @@ impl ProtectionStatus {
                 obstacles::volume_conflict(view.state.definition(id), Protection::Snapshot)
                     .is_none();
             if self.kind == ProtectionKind::Memory && allows {
-                notes.push(format!(
+                notes.push(text!(
                     "if it may lose a few seconds, `hearth protect {name} --snapshot` sends less and does not delay \
                      its output"));
             }

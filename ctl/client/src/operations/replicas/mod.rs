@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::cluster::words::listed;
 use crate::operations::guests::silent::ask_owners;
-use crate::{Client, ClusterView, Code, Result, Waited};
+use crate::{Client, ClusterView, Code, Result, Text, Waited};
 
 pub(crate) use blocked::{restore_advice, why_waiting};
 pub use lookup::boards_of;
@@ -103,8 +103,8 @@ impl ReplicaSetStatus {
 }
 
 /// Describes a guest whose replica on `board` has been forced.
-pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
-    format!(
+pub(crate) fn only_copy_note(guest: &str, board: &str) -> Text {
+    text!(
         "{board} has the only valid copy of {guest} until the others are resynced. If {board} is lost before then, \
          choose another copy with `hearth volume force`, and then repeat any rollback or restore"
     )
@@ -214,22 +214,17 @@ fn names(view: &ClusterView, set: BoardSet, predicate: impl Fn(BoardId) -> bool)
     those.map(|board| view.board_name(board)).collect()
 }
 
-fn is_member(view: &ClusterView, board: BoardId) -> bool {
-    let entry = view.state.board(board);
-    entry.is_some_and(|it| it.tenure.0 != 0)
-}
-
 /// Explains why a running guest's first disk access blocks: a replica's board is out, so it is unknown which replica is
 /// the newest.
-fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
+fn unopened(view: &ClusterView, id: GuestId) -> Option<Text> {
     let (known, guest) = (view.state.replicas(id)?, view.state.guest(id)?);
-    let away = names(view, known.boards, |board| !is_member(view, board));
+    let away = names(view, known.boards, |board| !view.is_member(board));
     if guest.phase != Phase::Running || !known.in_sync.is_empty() || away.is_empty() {
         return None;
     }
     let (name, here) = (&guest.name, view.board_name(guest.owner));
     let away = listed(&away, "and");
-    Some(format!(
+    Some(text!(
         "it waits for its disk: it is unknown whether {here} or {away} has the newest copy. If {away} is gone for \
          good, run `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start \
          {name}`"
@@ -239,7 +234,7 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
 /// The absent members of a guest's in-sync set, if all others have restarted. The leader waits for them for a while.
 pub(crate) fn awaited_members(view: &ClusterView, id: GuestId) -> Option<String> {
     let away = names(view, view.state.replicas(id)?.members(), |it| {
-        !is_member(view, it)
+        !view.is_member(it)
     });
     (view.state.in_sync(id).is_empty() && !away.is_empty()).then(|| listed(&away, "and"))
 }
@@ -254,7 +249,7 @@ pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
     view.state.guest(id).is_some_and(|guest| {
         guest.phase == Phase::Running
             && view.answers(guest.owner)
-            && is_member(view, guest.owner)
+            && view.is_member(guest.owner)
             && (is_unchecked || !view.state.in_sync(id).has(guest.owner))
     })
 }
@@ -263,7 +258,7 @@ pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
 pub(crate) fn unverified(view: &ClusterView, id: GuestId, board: BoardId) -> Option<String> {
     let intact = view.state.in_sync(id);
     let has_restarted =
-        is_member(view, board) && sync_state(view, id, board) == SyncState::Interrupted;
+        view.is_member(board) && sync_state(view, id, board) == SyncState::Interrupted;
     (has_restarted && !intact.is_empty()).then(|| {
         format!(
             "has a copy, but has restarted since it was in sync: the guest starts on {} if that is in the cluster, and \
@@ -279,15 +274,15 @@ pub(crate) fn verdict_text(
     id: GuestId,
     board: BoardId,
     verdict: &Verdict,
-) -> String {
+) -> Text {
     match (verdict, unverified(view, id, board)) {
-        (Verdict::NoReplica(_), Some(why)) => format!("{} {why}", view.board_name(board)),
+        (Verdict::NoReplica(_), Some(why)) => text!("{} {why}", view.board_name(board)),
         _ => view.verdict_text(board, verdict),
     }
 }
 
 /// Describes the replicas of a guest that are out of sync, if there are any.
-pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<Text> {
     if let Some(why) = unopened(view, id) {
         return Some(why);
     }
@@ -296,48 +291,58 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         let others = board_names(view, set.boards.without(view.owner(id)?));
         // Boards report missing volumes only for a guest that has no owner.
         let advice = match set.in_sync.is_empty() {
-            true => format!(
+            true => text!(
                 ". If that lasts, run `hearth guest stop {} --wait`: `hearth status` then shows what is in the way",
                 view.guest_name(id)
             ),
-            false => String::new(),
+            false => Text::default(),
         };
-        return Some(format!(
-            "its volumes are not in sync on {others} yet{advice}"
-        ));
+        return Some(text!("its volumes are not in sync on {others} yet{advice}"));
     }
     let set = view.state.replicas(id)?;
     let lagging =
         Some(view.state.incomplete_copies(id) & set.staying()).filter(|it| !it.is_empty())?;
     let describe = |board| {
         let other = view.board_name(board);
-        match (view.state.obstacle(id, board), is_member(view, board)) {
+        match (view.state.obstacle(id, board), view.is_member(board)) {
             (_, false) => view.verdict_text(board, &Verdict::Out),
-            (Some(why), true) => {
-                format!("{other} cannot keep a copy, since {}", obstacle_text(why))
+            (Some(why @ ReplicaObstacle::NameTaken), true) => {
+                let volumes = names_of(&view.state, id);
+                let export = fallback::export_advice(&volumes).with_option("--board", &other);
+                let remove = match &volumes[..] {
+                    [only] => advice!("hearth volume remove {only} --board {other}"),
+                    _ => advice!("hearth volume remove VOLUME --board {other}"),
+                };
+                let why = obstacle_text(why);
+                text!(
+                    "{other} cannot keep a copy, since {why} ({export} saves that, and {remove} removes it)"
+                )
             }
-            (None, true) => format!("{other} is resyncing"),
+            (Some(why), true) => {
+                text!("{other} cannot keep a copy, since {}", obstacle_text(why))
+            }
+            (None, true) => text!("{other} is resyncing"),
         }
     };
-    let others = lagging.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let others = Text::join(lagging.iter().map(describe), "; ");
     let in_sync = view.state.in_sync(id).len();
-    let mut text = format!("{in_sync} of {} copies: {others}", in_sync + lagging.len());
+    let mut text = text!("{in_sync} of {} copies: {others}", in_sync + lagging.len());
     if let Some(vacancy) = view.state.vacancy(id).filter(|_| view.leader.is_some()) {
         let left = vacancy
             .after
             .0
             .saturating_sub(view.absent_for(vacancy.board).0);
         // Whole minutes, since commands that wait print this sentence again whenever it changes.
-        let outlook: String = match left.div_ceil(MINUTE.0) {
+        let outlook = match left.div_ceil(MINUTE.0) {
             _ if !(view.state.boards()).any(|it| view.state.may_volunteer(id, it.0)) => {
                 ". No other board can hold a copy".into()
             }
-            0 => format!(
+            0 => text!(
                 ". A new copy will be made once a board has space for it, and no unused volume of the same name. If \
                  that lasts, `hearth volume move {}` shows what is in the way",
                 view.guest_name(id)
             ),
-            minutes => format!(". A new copy will be made in {minutes} min"),
+            minutes => text!(". A new copy will be made in {minutes} min"),
         };
         text += &outlook;
     }
@@ -353,27 +358,29 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
     Some(text)
 }
 
-fn obstacle_text(why: ReplicaObstacle) -> &'static str {
+fn obstacle_text(why: ReplicaObstacle) -> Text {
     match why {
         ReplicaObstacle::NoDisk => {
-            "it has no disk with volumes (plug its SSD in, or prepare a new disk with `hearth volume init`)"
+            text!(
+                "it has no disk with volumes (plug its SSD in, or prepare a new disk with `hearth volume init`)"
+            )
         }
-        ReplicaObstacle::NoRoom => "its disk has no free space",
-        ReplicaObstacle::DiskFailed => "its disk has failed",
-        ReplicaObstacle::NameTaken => "it has another volume of that name",
+        ReplicaObstacle::NoRoom => "its disk has no free space".into(),
+        ReplicaObstacle::DiskFailed => "its disk has failed".into(),
+        ReplicaObstacle::NameTaken => "it has another volume of that name".into(),
     }
 }
 
 /// Describes a move of one of a guest's copies that has not ended.
-pub(crate) fn move_note(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn move_note(view: &ClusterView, id: GuestId) -> Option<Text> {
     let leaving = view.state.replicas(id)?.leaving()?;
     let (name, board) = (view.guest_name(id), view.board_name(leaving));
     Some(match view.owner(id) == Some(leaving) {
-        true => format!(
+        true => text!(
             "{name} runs on {board}, so the copy that was to move from there stays until `hearth migrate {name}`"
         ),
         false => {
-            format!("the copy of {name} on {board} is dropped once its other copies are in sync")
+            text!("the copy of {name} on {board} is dropped once its other copies are in sync")
         }
     })
 }
@@ -390,8 +397,8 @@ pub fn wait_in_sync(
     timeout: Option<Duration>,
 ) -> Result<Waited> {
     let name = client.board_name(board);
-    let pending = format!("{name} is resyncing");
-    let bar = client.meter(&pending);
+    let pending = text!("{name} is resyncing");
+    let bar = client.meter(pending.as_str());
     let deadline = client.deadline(timeout.unwrap_or(Duration::MAX));
     // The board that answers may not have applied the entry that adds the replica yet.
     let mut is_known = false;
@@ -405,17 +412,17 @@ pub fn wait_in_sync(
         let guest = view.state.guest(id);
         let why = match (known, guest, view.state.obstacle(id, board)) {
             (Some(_), ..) if view.state.in_sync(id).has(board) => return Ok(Waited::Complete),
-            (_, None, _) => "the guest was deleted",
-            (None, ..) if is_known => "its copy was dropped (`hearth events`)",
+            (_, None, _) => "the guest was deleted".into(),
+            (None, ..) if is_known => text!("its copy was dropped (`hearth events`)"),
             (_, _, Some(why)) => obstacle_text(why),
-            _ if !is_member(&view, board) => "it is out of the cluster",
+            _ if !view.is_member(board) => "it is out of the cluster".into(),
             (Some(_), ..)
                 if is_kept
                     && view.leader.is_some()
                     && view.state.in_sync(id).is_empty()
                     && !awaits_keeper(&view, id) =>
             {
-                &undecided(&view, id)
+                undecided(&view, id)
             }
             (_, Some(_), None) => {
                 is_known |= known.is_some();
@@ -428,7 +435,7 @@ pub fn wait_in_sync(
                 continue;
             }
         };
-        return Err(Code::Failed.error(format!("the resync to {name} has failed: {why}")));
+        return Err(Code::Failed.error(text!("the resync to {name} has failed: {why}")));
     }
     Ok(Waited::Cancelled(vec![pending]))
 }
@@ -439,7 +446,7 @@ pub(crate) fn resync_targets(view: &ClusterView, id: GuestId) -> BoardSet {
         Some((set, owner)) if awaits_first_resync(view, id) => set.boards.without(owner),
         _ => view.state.lagging(id),
     };
-    let is_able = |it: &BoardId| is_member(view, *it) && view.state.obstacle(id, *it).is_none();
+    let is_able = |it: &BoardId| view.is_member(*it) && view.state.obstacle(id, *it).is_none();
     behind.iter().filter(is_able).collect()
 }
 

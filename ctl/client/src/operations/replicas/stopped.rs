@@ -8,10 +8,10 @@ use cluster_proto::state::types::Manager;
 use super::fallback::{
     boards_with, choose_yourself, forceable_boards, incomplete_boards, last_resort,
 };
-use super::{board_names, degraded, is_member};
+use super::{board_names, degraded};
 use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::operations::guests::past_runs::{has_run, may_have_run};
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Whether no copy of a guest without an owner is known to be current, and a keeper is about to establish that.
 pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
@@ -26,14 +26,14 @@ pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
 /// Returns a view once the guest no longer [awaits a keeper](awaits_keeper), or that has taken too long.
 pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<ClusterView> {
     wait_until(client, Some(DISK_WAIT), &mut |view| {
-        let text = || format!("the boards verify the copies of {}", view.guest_name(id));
+        let text = || text!("the boards verify the copies of {}", view.guest_name(id));
         Vec::from_iter(awaits_keeper(view, id).then(text))
     })?;
     client.view()
 }
 
 /// Describes the copies of a stopped guest that lack its data, or are not known to have it.
-pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<Text> {
     let state = &view.state;
     if state.is_template(id) {
         return None;
@@ -42,7 +42,7 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
         return lost_local_volumes(view, id);
     };
     // A guest that has never run may have got a used volume, on whose newest copy the disks do not agree.
-    let has_given_up = |it| is_member(view, it) && !state.may_keep(id, it);
+    let has_given_up = |it| view.is_member(it) && !state.may_keep(id, it);
     let is_disputed = !state.is_shutting_down() && set.boards.iter().all(has_given_up);
     let is_unused = set.generation == 0 && !set.forced && !is_disputed;
     if !state.is_kept_by_boards(id) || is_unused && !awaits_keeper(view, id) {
@@ -59,7 +59,7 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
 
 /// Names the boards that have a copy of a running guest, but lack a volume of its pending changes. The boards rebuild
 /// only the volumes that it has now.
-pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option<Text> {
     let state = &view.state;
     let lacking = state.in_sync(id) - state.provided_on(id)?;
     if lacking.is_empty() {
@@ -68,24 +68,26 @@ pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option
     let name = view.guest_name(id);
     let remedy = match state.manager(id) {
         _ if state.gained_volumes(id).all(|it| it.is_blank) => {
-            "It is created as soon as that pool has the space and any template (`hearth volume list`)".into()
+            text!(
+                "It is created as soon as that pool has the space and any template (`hearth volume list`)"
+            )
         }
-        Manager::File => "`hearth apply` creates it".into(),
-        _ => format!("Drop the changes with `hearth guest revert {name}`, and make them again"),
+        Manager::File => text!("`hearth apply` creates it"),
+        _ => text!("Drop the changes with `hearth guest revert {name}`, and make them again"),
     };
-    Some(format!(
+    Some(text!(
         "a volume of its pending changes is missing on {}, so it would start there without them. {remedy}",
         board_names(view, lacking)
     ))
 }
 
 /// Describes the local volumes of a guest that has run, if its board lacks one.
-fn lost_local_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
+fn lost_local_volumes(view: &ClusterView, id: GuestId) -> Option<Text> {
     let (state, board) = (&view.state, pinned_by_volume(&view.state, id)?);
     let holds_data = state.group_of(id).is_none() && state.manager(id) != Manager::Trial;
     let is_missing = view.volume_report(board).of(id) == Readiness::Missing;
     (is_missing && holds_data && has_run(state, id)).then(|| {
-        format!(
+        text!(
             "its volumes are missing on {}. Put that disk back, or restore a backup (`hearth backup list`)",
             view.board_name(board)
         )
@@ -93,16 +95,16 @@ fn lost_local_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
 }
 
 /// Explains why no keeper can find the current copy of a guest without an owner, and how to choose one.
-pub(crate) fn undecided(view: &ClusterView, id: GuestId) -> String {
+pub(crate) fn undecided(view: &ClusterView, id: GuestId) -> Text {
     let (name, missing) = (
         view.guest_name(id),
         boards_with(view, id, Readiness::Missing),
     );
     let boards = view.state.replicas(id).map_or(BoardSet(0), |it| it.boards);
-    let away: BoardSet = boards.iter().filter(|it| !is_member(view, *it)).collect();
+    let away: BoardSet = boards.iter().filter(|it| !view.is_member(*it)).collect();
     let choice = match Vec::from_iter(forceable_boards(view, id).iter())[..] {
         [] => last_resort(view, id),
-        [only] => format!(
+        [only] => text!(
             "run `hearth volume force {name} --board {}`",
             view.board_name(only)
         ),
@@ -119,19 +121,19 @@ pub(crate) fn undecided(view: &ClusterView, id: GuestId) -> String {
             false => format!("Bring {} back, or else", board_names(view, away)),
         };
         let board = view.board_name(board);
-        format!(
+        text!(
             "the copy on {board} was chosen, but its resync had not finished. {otherwise} {choice}"
         )
     } else if !away.is_empty() {
         let away = board_names(view, away);
-        format!("its copies cannot be verified without {away}. If that is gone for good, {choice}")
+        text!("its copies cannot be verified without {away}. If that is gone for good, {choice}")
     } else if !missing.is_empty() {
         let missing = board_names(view, missing);
-        format!(
+        text!(
             "its volumes are missing on {missing}, which may have had the newest copy. Put that disk back, or {choice}"
         )
     } else {
-        format!(
+        text!(
             "no copy of its volumes is known to be the newest. If disks have changed boards, change them back. \
              Otherwise {choice}"
         )
@@ -140,7 +142,7 @@ pub(crate) fn undecided(view: &ClusterView, id: GuestId) -> String {
 
 /// Describes the copies that are known to lack a guest's data, where no keeper will fill them. A board that is out has
 /// its own trouble.
-fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
+fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<Text> {
     let (set, missing) = (
         view.state.replicas(id)?,
         boards_with(view, id, Readiness::Missing),
@@ -157,38 +159,38 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
     } - missing
         - incomplete_boards(view, id);
     let lacking = (set.boards - current).iter();
-    let lacking: BoardSet = lacking.filter(|it| is_member(view, *it)).collect();
+    let lacking: BoardSet = lacking.filter(|it| view.is_member(*it)).collect();
     if lacking.is_empty() {
         return None;
     }
     let (name, boards) = (view.guest_name(id), board_names(view, lacking));
-    let count = format!("{} of {} copies", current.len(), set.boards.len());
+    let count = text!("{} of {} copies", current.len(), set.boards.len());
     let holder = Some(set.first)
         .filter(|it| current.has(*it))
         .or(current.iter().next());
     let is_kept = view.state.is_kept_by_boards(id);
-    let start = format!("`hearth guest start {name}`, and stop it again when all is well");
+    let start = text!("`hearth guest start {name}`, and stop it again when all is well");
     let advice = match holder {
-        None => "Put the disk back, or restore a backup (`hearth backup list`)".into(),
+        None => text!("Put the disk back, or restore a backup (`hearth backup list`)"),
         Some(_) if is_kept && !is_unused => "The boards are rebuilding it".into(),
-        Some(_) if !is_kept && (!is_unused || missing.is_empty()) => format!(
+        Some(_) if !is_kept && (!is_unused || missing.is_empty()) => text!(
             "Until all boards run this release, only a running guest's copies are rebuilt: run {start}"
         ),
         Some(_) if view.state.manager(id) == Manager::File && !missing.is_empty() => {
-            "Run `hearth apply`".into()
+            text!("Run `hearth apply`")
         }
         // The first use of volumes needs every copy, unless an operator has chosen one.
-        Some(holder) => format!(
+        Some(holder) => text!(
             "Run `hearth volume force {name} --board {}`{}",
             view.board_name(holder),
             if is_kept {
-                String::new()
+                Text::default()
             } else {
-                format!(" and {start}")
+                text!(" and {start}")
             }
         ),
     };
-    Some(format!(
+    Some(text!(
         "{count}: its data is missing or outdated on {boards}. {advice}"
     ))
 }

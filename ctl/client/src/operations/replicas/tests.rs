@@ -13,7 +13,10 @@ fn explanations(scene: &mut Scene) -> (String, String) {
     scene.0.leader = Some(BETA);
     let why = why::explain(&scene.0, WEB).expect("a guest").sentences();
     let status = ClusterStatus::of("home", &scene.0);
-    (why, status.guests[0].trouble.clone().unwrap_or_default())
+    (
+        why,
+        status.guests[0].trouble.clone().unwrap_or_default().into(),
+    )
 }
 
 fn come_back(scene: &mut Scene, board: BoardId) {
@@ -46,7 +49,10 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     let listed = [format!("guest web: {catches_up}")];
     assert_eq!(resync_targets(&scene.0, WEB), BoardSet::of(BETA));
     let troubles = ClusterStatus::of("lab", &scene.0).troubles;
-    assert!(troubles.contains(&listed[0]), "{troubles:?}");
+    assert!(
+        troubles.contains(&listed[0].as_str().into()),
+        "{troubles:?}"
+    );
     let details = ClusterStatus::of("lab", &scene.0).trouble_details;
     let typed = details.iter().find(|it| it.text == listed[0]).unwrap();
     assert_eq!(

@@ -5,19 +5,23 @@ use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
 use cluster_proto::state::types::Manager;
 
 use super::fallback::incomplete_boards;
-use super::{is_member, undecided};
-use crate::ClusterView;
+use super::undecided;
 use crate::cluster::words::listed;
+use crate::{ClusterView, Phrase, Text};
 
 /// The cluster state does not know which boards have a foreign volume in place of a guest's.
-const ADOPTION: &str = "If `hearth volume list` shows a foreign volume of that name, `hearth volume adopt NAME` gives it to the guest";
+static ADOPTION: Phrase = Phrase::new(|| {
+    text!(
+        "If `hearth volume list` shows a foreign volume of that name, `hearth volume adopt NAME` gives it to the guest"
+    )
+});
 
 /// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
-pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<Text> {
     let state = &view.state;
     let boards = state.board_set().iter();
     let holders = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
-    let (inside, outside): (Vec<_>, Vec<_>) = holders.partition(|it| is_member(view, *it));
+    let (inside, outside): (Vec<_>, Vec<_>) = holders.partition(|it| view.is_member(*it));
     if inside.is_empty() {
         let is_new = |board: &BoardId| !view.has_ever_joined(*board);
         let are_new = !outside.is_empty() && outside.iter().all(is_new);
@@ -28,7 +32,7 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String
     if let Some(&board) = (inside.iter()).find(|it| incomplete_boards(view, id).has(**it)) {
         return Some(match state.replicas(id) {
             Some(_) => undecided(view, id),
-            None => format!(
+            None => text!(
                 "its volumes on {} are an incomplete copy, whose resync did not finish. Put its own disk back, or \
                  restore a backup (`hearth backup list`)",
                 view.board_name(board)
@@ -51,20 +55,20 @@ fn names(view: &ClusterView, boards: &[BoardId]) -> String {
     listed(&names, "and")
 }
 
-fn to_join(view: &ClusterView, boards: &[BoardId]) -> String {
-    format!("it waits for {} to join the cluster", names(view, boards))
+fn to_join(view: &ClusterView, boards: &[BoardId]) -> Text {
+    text!("it waits for {} to join the cluster", names(view, boards))
 }
 
 /// The volumes on `here` are new, and `away` is to have a copy.
-fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> String {
-    let waits = format!(
+fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> Text {
+    let waits = text!(
         "{}: the first use of its volumes needs every copy",
         to_join(view, &[away])
     );
     if view.is_heard(away) || !view.has_ever_joined(away) {
         return waits;
     }
-    format!(
+    text!(
         "{waits}; if {} is gone for good, `hearth volume force {} --board {}` starts it from the copy there",
         view.board_name(away),
         view.guest_name(id),
@@ -72,16 +76,18 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> S
     )
 }
 
-fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
+fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> Text {
     if view.state.manager(id) == Manager::Trial {
-        return "it is a trial restore whose volumes a full pool has deleted: `hearth backup run` removes it".into();
+        return text!(
+            "it is a trial restore whose volumes a full pool has deleted: `hearth backup run` removes it"
+        );
     }
     let mut blank = view.state.volumes_of(id).filter(|it| it.is_blank);
     if let Some(volume) = blank.find(|it| !view.state.boards_creating(it).is_empty()) {
         let template = volume.options.template.as_ref();
         let template = template
-            .map(|it| format!(", and the template {it} (`hearth image list`, `hearth image add`)"));
-        return format!(
+            .map(|it| text!(", and the template {it} (`hearth image list`, `hearth image add`)"));
+        return text!(
             "it waits for {} to create its volume {}. That needs a pool with free space and no other volume of that \
              name (`hearth volume list`){}",
             names(view, lacking),
@@ -90,7 +96,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         );
     }
     if view.state.is_container(id) && super::restore_advice(view, id).is_none() {
-        return format!(
+        return text!(
             "it waits for its volumes on {}. That needs a pool with free space, and its image, which \
              `hearth apply` pulls. {ADOPTION}",
             names(view, lacking)
@@ -101,7 +107,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
             .state
             .volumes_of(id)
             .filter_map(|it| it.options.template.as_ref());
-        return format!(
+        return text!(
             "it waits for {} to clone {}. That needs a pool with free space and the template (`hearth image list`, \
              `hearth image add`)",
             names(view, lacking),
@@ -112,7 +118,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         );
     }
     if let Some(advice) = super::restore_advice(view, id) {
-        return format!(
+        return text!(
             "it waits for its volumes, which are missing on {}. {advice}. {ADOPTION}",
             names(view, lacking)
         );
@@ -125,29 +131,29 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         .find_map(|it| it.options.template.as_ref())
     {
         let then = if view.state.group_of(id).is_some() {
-            ""
+            Text::default()
         } else {
-            ", and then run `hearth apply`"
+            text!(", and then run `hearth apply`")
         };
-        return format!(
+        return text!(
             "it waits for its volumes on {}: see `hearth image list`, add the template {template} where it is \
              missing{then}. {ADOPTION}",
             names(view, lacking)
         );
     }
     let volumes: Vec<_> = kept.map(|it| it.name.to_string()).collect();
-    let (which, name) = match &volumes[..] {
-        [name] => (format!("volume: {name}"), name.as_str()),
-        _ => (
-            format!("volumes: one of {}", listed(&volumes, "and")),
-            "NAME",
-        ),
+    let which = match &volumes[..] {
+        [name] => format!("volume: {name}"),
+        _ => format!("volumes: one of {}", listed(&volumes, "and")),
     };
-    format!(
+    let create = match &volumes[..] {
+        [name] => advice!("hearth volume create {name} --size SIZE"),
+        _ => advice!("hearth volume create NAME --size SIZE"),
+    };
+    text!(
         "it waits for its {which} is not on {} yet. `hearth volume list` shows whether it is being created. If it \
          was lost, put its disk back or restore a backup. Otherwise `hearth apply` creates it as configured (from an \
-         image only if the guest has never run), and `hearth volume create {name} --size SIZE` creates an empty one. \
-         {ADOPTION}",
+         image only if the guest has never run), and {create} creates an empty one. {ADOPTION}",
         names(view, lacking)
     )
 }
@@ -181,13 +187,16 @@ mod tests {
     }
 
     /// What `status` says of the guest, which `why` has to say too.
-    fn trouble(scene: &Scene) -> String {
+    fn trouble(scene: &Scene) -> Text {
         let trouble = ClusterStatus::of("home", &scene.0).guests[0]
             .trouble
             .clone()
             .unwrap();
         let why = why::explain(&scene.0, WEB).unwrap().sentences();
-        assert!(why.contains(&trouble) && !why.contains("about to"), "{why}");
+        assert!(
+            why.contains(trouble.as_str()) && !why.contains("about to"),
+            "{why}"
+        );
         trouble
     }
 

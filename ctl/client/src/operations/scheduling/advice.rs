@@ -10,12 +10,12 @@ use cluster_proto::state::types::{EventKind, Overload, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterView;
 use crate::base::ids::identifiers;
 use crate::cluster::words;
 use crate::operations::boards::links::Links;
 use crate::operations::boards::quorum::quorum;
 use crate::operations::events::happened_at;
+use crate::{ClusterView, Phrase, Text};
 
 identifiers! {
     /// Why the balancer moves no guest.
@@ -33,7 +33,7 @@ pub struct BalanceStatus {
     /// The migration that would help most now, if any would.
     pub would_move: Option<SuggestedMigration>,
     /// Why the balancer is suspended, if it is.
-    pub held_back: Option<String>,
+    pub held_back: Option<Text>,
     /// The identifier of `held_back`.
     pub held_back_id: Option<HoldReason>,
 }
@@ -52,9 +52,13 @@ pub struct SuggestedMigration {
 }
 
 /// The conditions under which the balancer is suspended.
-const HELD_BACK: &str = "a board or voter is away, drained, disarmed or without a lease, two boards do not hear each \
+static HELD_BACK: Phrase = Phrase::new(|| {
+    text!(
+        "a board or voter is away, drained, disarmed or without a lease, two boards do not hear each \
  other, a volume is not in sync, or a guest is starting, stopping or migrating (`hearth \
- status`)";
+ status`)"
+    )
+});
 
 /// The assumed length of an overload, for judging whether a migration would ever pay off.
 const LONG_OVERLOAD: Span = Span::millis(3_600_000);
@@ -70,7 +74,7 @@ impl BalanceStatus {
         Self {
             on: view.state.settings.balances,
             would_move: advise(view, loads, unresponsive, SHORTAGE_DURATION).filter(|_| calm),
-            held_back: (!calm).then(|| HELD_BACK.into()),
+            held_back: (!calm).then(|| Text::from(&HELD_BACK)),
             held_back_id: (!calm).then_some(HoldReason::Unsettled),
         }
     }
@@ -127,7 +131,7 @@ pub(crate) fn why_not_moved(
     loads: &[(BoardId, BoardLoad)],
     unresponsive: GuestSet,
     id: GuestId,
-) -> Option<String> {
+) -> Option<Text> {
     let guest = view.state.guest(id)?;
     let load = &loads.iter().find(|it| it.0 == guest.owner)?.1;
     let waited = load.guest(id)?.waited;
@@ -152,25 +156,27 @@ pub(crate) fn why_not_moved(
     let why = if unresponsive.has(id) {
         "the balancer does not migrate a guest that seems dead".into()
     } else if view.state.is_protected(id) {
-        "the balancer leaves it alone, since a migration would interrupt its protection: `hearth migrate` moves \
-         it".into()
+        text!(
+            "the balancer leaves it alone, since a migration would interrupt its protection: `hearth migrate` moves \
+         it"
+        )
     } else if !view.state.settings.balances {
-        "automatic balancing is off: `hearth balance --on` turns it on".into()
+        text!("automatic balancing is off: `hearth balance --on` turns it on")
     } else if !is_settled(view) {
-        format!("no guest is migrated now: {HELD_BACK}")
+        text!("no guest is migrated now: {HELD_BACK}")
     } else if rest == Cooldown::Active {
         "its last migration began less than half an hour ago, so it is left alone for now".into()
     } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(SHORTAGE_DURATION) {
-        format!("if that lasts for a minute, {guest} migrates to {to}{unless}")
+        text!("if that lasts for a minute, {guest} migrates to {to}{unless}")
     } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(LONG_OVERLOAD) {
-        format!(
+        text!(
             "if that lasts for longer, {guest} migrates to {to}: its memory takes time to copy{unless}"
         )
     } else {
         "no migration would help: no board that can take a guest from there has cores to spare"
             .into()
     };
-    Some(format!("{}; {why}", strain_text(view, id, &strain)?))
+    Some(text!("{}; {why}", strain_text(view, id, &strain)?))
 }
 
 /// Explains which guests keep an automatic cap from growing on its board.
@@ -178,7 +184,7 @@ pub(crate) fn why_capped(
     view: &ClusterView,
     loads: &[(BoardId, BoardLoad)],
     id: GuestId,
-) -> Option<String> {
+) -> Option<Text> {
     let (guest, limits) = (view.state.guest(id)?, view.state.limits(id)?);
     if guest.phase != Phase::Running {
         return None;
@@ -209,12 +215,12 @@ pub(crate) fn why_capped(
     let others: Vec<_> = others.collect();
     let board = view.board_name(owner);
     Some(match load.cores {
-        cores if !others.is_empty() => format!(
+        cores if !others.is_empty() => text!(
             "{board} has no CPU time to spare: of {}, {}",
             words::cores(cores),
             words::listed(&others, "and")
         ),
-        cores => format!("{board} has only {}", words::cores(cores)),
+        cores => text!("{board} has only {}", words::cores(cores)),
     })
 }
 

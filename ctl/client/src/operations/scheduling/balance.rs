@@ -89,9 +89,9 @@ impl Request for Rebalance {
             let why = self
                 .status
                 .held_back
-                .as_deref()
-                .unwrap_or("no migration would help");
-            return Ok(Rebalanced::Nothing(Done::new(format!(
+                .clone()
+                .unwrap_or("no migration would help".into());
+            return Ok(Rebalanced::Nothing(Done::new(text!(
                 "no guest is migrated: {why}"
             ))));
         };

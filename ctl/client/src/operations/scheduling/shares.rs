@@ -7,7 +7,7 @@ use cluster_proto::placement::{Verdict, verdict_live};
 use cluster_proto::shares::{Claim, claim_of};
 use cluster_proto::state::types::{Phase, Share};
 
-use crate::{ClusterView, Result};
+use crate::{ClusterView, Result, Text};
 
 /// Where a guest can have its new share.
 #[derive(Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub(crate) fn place(
     id: GuestId,
     cap: Option<u16>,
     weight: Option<u16>,
-) -> Result<Placement, String> {
+) -> Result<Placement, Text> {
     let Some(guest) = view.state.guest(id) else {
         return Ok(Placement::Here);
     };
@@ -91,7 +91,7 @@ pub(crate) fn place(
         return Ok(Placement::Here);
     };
     let mut best = None;
-    let mut reasons = vec![why.clone()];
+    let mut reasons = vec![Text::from(&why)];
     let others = view.state.boards();
     let others = others.filter(|(board, entry)| *board != guest.owner && !entry.witness);
     for (board, _) in others {
@@ -100,15 +100,15 @@ pub(crate) fn place(
             shortfall(view, board, id, claim),
         ) {
             (Verdict::Fits { left }, None) => best = best.max(Some((left, Reverse(board)))),
-            (Verdict::Fits { .. }, Some(short)) => reasons.push(short),
+            (Verdict::Fits { .. }, Some(short)) => reasons.push(short.into()),
             (verdict, _) => reasons.push(view.verdict_text(board, &verdict)),
         }
     }
     match best {
         Some((_, Reverse(to))) => Ok(Placement::Move { to, why }),
-        None => Err(format!(
+        None => Err(text!(
             "no board can guarantee {name} that share: {}. Ask for less, or lower another guest's share",
-            reasons.join("; ")
+            Text::join(reasons, "; ")
         )),
     }
 }

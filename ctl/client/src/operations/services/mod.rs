@@ -16,7 +16,7 @@ use crate::cluster::words::listed;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::plan::batch::Batch;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Waited};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Text, Waited};
 
 pub use operations::ServiceRequest;
 pub(crate) use operations::plan_create_by;
@@ -99,11 +99,7 @@ impl Request for ServiceRequest {
                 missing(client, view, name)
             })?;
         }
-        Ok(Done::with_goal(
-            &done,
-            &format!("{name} is serving"),
-            waited,
-        ))
+        Ok(Done::with_goal(done, &format!("{name} is serving"), waited))
     }
 }
 
@@ -134,7 +130,7 @@ impl Request for DeleteService {
         let loss = Loss::new(
             LossKind::Service,
             name,
-            format!("the connections to {name} break"),
+            text!("the connections to {name} break"),
         );
         let effects = Effects::step(format!("delete service {name}")).losing_in(&view, [loss]);
         Ok((effects, operations::plan_delete(&view, name)?))
@@ -146,10 +142,10 @@ impl Request for DeleteService {
 }
 
 /// What a service still lacks before clients can use it.
-fn missing(client: &mut Client, view: &ClusterView, name: &str) -> Result<Vec<String>> {
+fn missing(client: &mut Client, view: &ClusterView, name: &str) -> Result<Vec<Text>> {
     let service = ServiceStatus::named(view, &ServiceReports::ask(client, view)?, name);
     let service = service
-        .ok_or_else(|| Code::NotFound.error(format!("service {name} was deleted meanwhile")))?;
+        .ok_or_else(|| Code::NotFound.error(text!("service {name} was deleted meanwhile")))?;
     let Some(trouble) = service.trouble() else {
         return Ok(Vec::new());
     };
@@ -157,6 +153,6 @@ fn missing(client: &mut Client, view: &ClusterView, name: &str) -> Result<Vec<St
         .backends
         .iter()
         .filter(|it| it.state != BackendState::Healthy)
-        .map(|it| format!("{} is {}", it.guest, it.state_text()));
+        .map(|it| text!("{} is {}", it.guest, it.state_text()));
     Ok([trouble].into_iter().chain(backends).collect())
 }

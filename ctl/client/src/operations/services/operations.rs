@@ -106,7 +106,7 @@ pub(crate) fn plan_create_by(
                 )));
             }
             if !request.replace {
-                return Err(Code::AlreadyExists.error(format!(
+                return Err(Code::AlreadyExists.error(text!(
                     "service {name} already exists with other settings (`hearth why {name}`): --replace changes it"
                 )));
             }
@@ -123,7 +123,7 @@ pub(crate) fn plan_create_by(
         Some((service, _)) => ("changed", Operation::UpdateService { service, spec }),
         None => ("created", Operation::CreateService { spec }),
     };
-    let summary = format!(
+    let summary = text!(
         "{done} service {name} at {address}{}",
         words::undone_by_apply(manager)
     );
@@ -136,7 +136,7 @@ pub(crate) fn plan_create_by(
 /// There is no such service.
 pub(crate) fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
     let (service, state) = view.service_named(name)?;
-    let summary = format!(
+    let summary = text!(
         "deleted service {name}{}",
         words::undone_by_apply(state.spec.manager)
     );
@@ -208,11 +208,11 @@ fn check_nic(view: &ClusterView, guest: GuestId, subject: &str, vlan: Option<u16
         return Ok(());
     }
     let help = match view.state.nics(guest).next().map(|nic| nic.vlan) {
-        None => "`hearth guest nic add` gives a guest one".into(),
+        None => text!("`hearth guest nic add` gives a guest one"),
         Some(None) => "leave out --vlan, or set `vlan` on its NIC".into(),
-        Some(Some(other)) => format!("its NIC needs --vlan {other}"),
+        Some(Some(other)) => text!("its NIC needs --vlan {other}"),
     };
-    Err(Code::Conflict.error(format!("{subject} has no {}: {help}", words::nic_in(vlan))))
+    Err(Code::Conflict.error(text!("{subject} has no {}: {help}", words::nic_in(vlan))))
 }
 
 fn check_capacity(view: &ClusterView) -> Result<(), String> {

@@ -9,7 +9,7 @@ use hearth_pack::{FullClusterState, check_text};
 
 use super::status::{BackendStatus, ServiceReports};
 use crate::cluster::wait::wait_asking;
-use crate::{Client, ClusterView, Result, Waited};
+use crate::{Client, ClusterView, Result, Text, Waited};
 
 /// A service that had healthy back ends, and gets another check.
 pub struct Recheck<'a> {
@@ -20,7 +20,7 @@ pub struct Recheck<'a> {
     /// A log index at which the service has the new check. A board that is behind it may report the old one's verdict.
     changed_at: Option<Index>,
     /// Why each back end fails, once there is no point in waiting.
-    failures: Vec<String>,
+    failures: Vec<Text>,
 }
 
 impl<'a> Recheck<'a> {
@@ -49,17 +49,17 @@ impl<'a> Recheck<'a> {
             other => return Ok(other),
         };
         let name = &self.old.spec.name;
-        Ok(Waited::TimedOut(vec![format!(
+        Ok(Waited::TimedOut(vec![text!(
             "no back end of service {name} has passed its new health check ({}): {}. Clients are refused while all \
              fail it (`hearth why {name}`). Correct the check or the guests, or restore the former check ({})",
             check_text(self.check),
-            reasons.join("; "),
+            Text::join(reasons, "; "),
             check_text(&self.old.spec.check)
         )]))
     }
 
     /// What is still waited for.
-    fn pending(&mut self, view: &ClusterView, reports: &ServiceReports) -> Vec<String> {
+    fn pending(&mut self, view: &ClusterView, reports: &ServiceReports) -> Vec<Text> {
         let (state, id) = (&view.state, self.id);
         if state
             .service(id)
@@ -88,7 +88,7 @@ impl<'a> Recheck<'a> {
                 .reason
                 .as_deref()
                 .unwrap_or("the new check has no result yet");
-            pending.push(format!("{}: {reason}", backend.guest));
+            pending.push(text!("{}: {reason}", backend.guest));
         }
         if !may_pass {
             self.failures.append(&mut pending);

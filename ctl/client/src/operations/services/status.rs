@@ -15,7 +15,7 @@ use super::ports::{Check, Port};
 use crate::base::ids::ManagerId;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// Whether clients can use a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -235,27 +235,27 @@ impl ServiceStatus {
     }
 
     /// Why clients cannot use it, if they cannot.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn trouble(&self) -> Option<Text> {
         let Self { name, address, .. } = self;
         let what = match self.state {
             ServiceState::Serving | ServiceState::Degraded => return None,
             ServiceState::NoBackend => "no healthy back end, so clients are refused".into(),
-            ServiceState::NoAnnouncer => format!("no board announces {address}"),
-            ServiceState::Conflict => format!(
+            ServiceState::NoAnnouncer => text!("no board announces {address}"),
+            ServiceState::Conflict => text!(
                 "another machine ({}) also uses {address}",
                 self.conflict.as_ref()?
             ),
         };
-        Some(format!("service {name}: {what} (`hearth why {name}`)"))
+        Some(text!("service {name}: {what} (`hearth why {name}`)"))
     }
 
     /// Which back ends it serves without, if it is degraded.
-    pub fn note(&self) -> Option<String> {
+    pub fn note(&self) -> Option<Text> {
         let missing = self.backends.iter().filter(|it| it.is_missing());
         let missing: Vec<_> = missing.map(|it| it.guest.clone()).collect();
         let (name, missing) = (&self.name, words::listed(&missing, "and"));
         (self.state == ServiceState::Degraded)
-            .then(|| format!("service {name} serves without {missing} (`hearth why {name}`)"))
+            .then(|| text!("service {name} serves without {missing} (`hearth why {name}`)"))
     }
 }
 

@@ -181,7 +181,7 @@ impl GuestVolumes {
     pub fn no_snapshot(&self, name: &str) -> Error {
         let guest = &self.name;
         if let Some(elsewhere) = self.snapshots().find(|it| it.name == name) {
-            return Code::Conflict.error(format!(
+            return Code::Conflict.error(text!(
                 "snapshot {name} of {guest} is only on {}, and not on the copy that counts: see `hearth why {guest}`",
                 board_names(&self.view, self.holders(elsewhere.id))
             ));
@@ -219,7 +219,7 @@ impl GuestVolumes {
             )));
         }
         if self.snapshots().any(|it| it.name == name.as_str()) {
-            return Err(Code::AlreadyExists.error(format!(
+            return Err(Code::AlreadyExists.error(text!(
                 "{guest} has a snapshot {name} already: choose another name, or delete it first (`hearth guest \
                  snapshot {guest} {name} --delete`)"
             )));
@@ -249,7 +249,7 @@ impl GuestVolumes {
             ),
         };
         if present + count > MAX_SNAPSHOTS {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "{guest} has {present} snapshots, and this takes {more}: delete {delete} first (`hearth guest \
                  snapshot {guest} --list`)"
             )));
@@ -266,8 +266,8 @@ impl GuestVolumes {
             .guest(self.guest)
             .filter(|it| it.phase == Phase::Running);
         if running.is_none() && is_to_run(&self.view, self.guest) {
-            return Err(Code::Busy.error(format!(
-                "{0} is neither running nor stopped (see `hearth why {0}`): try again, or stop it first (`{1}`)",
+            return Err(Code::Busy.error(text!(
+                "{0} is neither running nor stopped (see `hearth why {0}`): try again, or stop it first ({1})",
                 self.name,
                 stop_command(&self.view.state, self.guest)
             )));
@@ -280,7 +280,7 @@ impl GuestVolumes {
     /// If only some current copies have the snapshot that is `needed`, the primary is one of those.
     pub fn current(&self, needed: Option<&str>) -> Result<CurrentCopies> {
         if self.volumes.is_empty() {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "{0} has no volume that it writes to; `hearth guest save {0}` keeps its memory and image-backed disks",
                 self.name
             )));
@@ -374,9 +374,9 @@ impl GuestVolumes {
     fn undecided(&self) -> Error {
         if self.view.state.is_kept_by_boards(self.guest) {
             let why = undecided(&self.view, self.guest);
-            return Code::Conflict.error(format!("guest {}: {why}", self.name));
+            return Code::Conflict.error(text!("guest {}: {why}", self.name));
         }
-        Code::Conflict.error(format!(
+        Code::Conflict.error(text!(
             "no copy of the volumes of {0} is known to be the newest: start {0} once, or choose a copy with `hearth \
              volume force`",
             self.name

@@ -7,10 +7,11 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::replication::pool::{BACKUP_PREFIX, DIVERGED_PREFIX, UNPROVEN_PREFIX};
 
 use crate::cluster::words::listed;
+use crate::operations::replicas::fallback::export_advice;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::Disk;
 use crate::operations::volumes::disks::{disk, disk_of};
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 /// The listings of some pools.
 pub(crate) struct Listings {
@@ -40,7 +41,7 @@ impl Listings {
     }
 
     /// A note for each of a guest's in-sync copies that lacks snapshots, and for each snapshot of a diverged copy.
-    pub fn notes(&self, view: &ClusterView, guest: GuestId) -> Vec<String> {
+    pub fn notes(&self, view: &ClusterView, guest: GuestId) -> Vec<Text> {
         match view.state.replicas(guest) {
             Some(_) => of_guest(
                 view,
@@ -58,7 +59,7 @@ fn of_guest(
     guest: GuestId,
     boards: BoardSet,
     disks: &[(BoardId, Disk)],
-) -> Vec<String> {
+) -> Vec<Text> {
     let (volumes, guest) = (names_of(&view.state, guest), view.guest_name(guest));
     let on = |board| {
         disk_of(disks, board)
@@ -77,7 +78,7 @@ fn of_guest(
         names.sort();
         names.dedup();
         (!names.is_empty()).then(|| {
-            format!(
+            text!(
                 "the copy of {guest} on {} lacks snapshots ({}), which may not outlive a \
                  board: see `hearth guest snapshot {guest} --list`. Between pools, migrating the guest to a board \
                  that has them copies them",
@@ -91,21 +92,20 @@ fn of_guest(
         let kept = on(*board).filter(|it| it.name.starts_with(DIVERGED_PREFIX));
         diverged.extend(kept.map(|it| (&it.name, &disk.board)));
     }
-    let volume = match &volumes[..] {
-        [only] => only.as_str(),
-        _ => "VOLUME",
-    };
     let diverged = diverged.iter().map(|(name, board)| {
+        let export = export_advice(&volumes).with_option("--snapshot", name);
+        let export = export.with_option("--board", board);
         if name.starts_with(UNPROVEN_PREFIX) {
-            return format!(
+            return text!(
                 "{guest} has lost damaged blocks, and snapshot {name} on {board} has a copy of them that may be out of \
-                 date: read it (`hearth volume export {volume} FILE --snapshot {name} --board {board} --salvage`), and \
-                 then delete it (`hearth guest snapshot {guest} {name} --delete`)"
+                 date: read it ({}), and \
+                 then delete it (`hearth guest snapshot {guest} {name} --delete`)",
+ export.with_flag("--salvage", true)
             );
         }
-        format!(
+        text!(
             "{guest} continued from another copy, and snapshot {name} on {board} may have writes that it \
-             lacks: read it (`hearth volume export {volume} FILE --snapshot {name} --board {board}`) or return to it \
+             lacks: read it ({export}) or return to it \
              (`hearth guest rollback {guest} {name}`), and then delete it (`hearth guest snapshot {guest} {name} \
              --delete`)"
         )

@@ -26,7 +26,7 @@ use crate::operations::replicas::only_copy_note;
 use crate::operations::volumes::{SnapshotInfo, VolumeInfo, volume_name};
 use crate::plan::executor::{self, Effects, Request, impl_plan, recheck, refusal};
 use crate::plan::planned::Planned;
-use crate::{Client, Code, Loss, LossKind, Result, VolumeSize, Waited};
+use crate::{Client, Code, Loss, LossKind, Result, Text, VolumeSize, Waited};
 
 /// Asks to roll a guest back. One that runs is shut down first, and booted again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -115,17 +115,17 @@ pub(crate) fn roll_back_copy(
 }
 
 /// Describes what a rollback to the snapshot `id` does not undo.
-fn change_since(volume: &VolumeInfo, id: u64, is_container: bool) -> Option<String> {
+fn change_since(volume: &VolumeInfo, id: u64, is_container: bool) -> Option<Text> {
     let name = &volume.name;
     match volume.snapshot(id) {
         None if is_container && is_image_volume(name) => Some(
             "that snapshot may be of an earlier image, and the guest keeps its present one".into(),
         ),
-        None => Some(format!(
+        None => Some(text!(
             "volume {name} is not in that snapshot, and stays as it is"
         )),
         Some(then) => (then.bytes < volume.bytes).then(|| {
-            format!(
+            text!(
                 "volume {name} has grown since; it keeps its {}, and the added part is cleared",
                 Size(volume.bytes)
             )
@@ -142,17 +142,17 @@ impl Request for RollbackRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Rollback)> {
         let (guest, snapshot) = (&self.guest, &self.snapshot);
         let rollback = Rollback::check(client, self)?;
-        let mut steps = vec![format!("roll {guest} back to snapshot {snapshot}")];
+        let mut steps = vec![text!("roll {guest} back to snapshot {snapshot}")];
         let volumes = rollback.guest.on(rollback.current.primary);
         let is_container = rollback.guest.view.state.is_container(rollback.guest.guest);
         steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id, is_container)));
         if is_container && snapshot.starts_with(UPDATE_SNAPSHOT_PREFIX) {
-            steps.push(format!(
+            steps.push(text!(
                 "this does not undo the update, which meets those data again. `hearth guest update {guest} --back` does"
             ));
         }
         if rollback.is_wanted_running() && !self.stopped {
-            steps.push(format!("boot {guest} again afterwards"));
+            steps.push(text!("boot {guest} again afterwards"));
         }
         Ok((
             Effects::steps(steps).losing_in(&rollback.guest.view, rollback.losses(client)),
@@ -187,9 +187,7 @@ impl Request for RollbackRequest {
             },
         );
         if let Err(why) = &started {
-            client.note(format!(
-                "{why}; `hearth guest start {name}` starts it again"
-            ));
+            client.note(text!("{why}; `hearth guest start {name}` starts it again"));
         }
         let answer = result?;
         let running = started.is_ok() && wait_running(client, guest, Some(RUN_TIMEOUT))?;
@@ -210,7 +208,7 @@ fn check_can_boot(guest: &GuestVolumes, board: BoardId) -> Result<()> {
     if !view.is_owned(*guest) || matches!(verdict, Verdict::Fits { .. }) {
         return Ok(());
     }
-    let why = format!(
+    let why = text!(
         "{name} would have to boot on {}, but {}: change that first, or add --stopped",
         view.board_name(board),
         view.verdict_text(board, &verdict)
@@ -228,7 +226,7 @@ pub(crate) struct Rollback {
 impl Rollback {
     fn check(client: &mut Client, request: &RollbackRequest) -> Result<Self> {
         if request.snapshot.starts_with(UNPROVEN_PREFIX) {
-            return Err(Code::Refused.error(format!(
+            return Err(Code::Refused.error(text!(
                 "snapshot {} was taken in the middle of a resync, and is no consistent state of {}. `hearth status` \
                  says how to read its blocks",
                 request.snapshot, request.guest
@@ -242,7 +240,7 @@ impl Rollback {
             Vec::from_iter(it.volumes.iter().map(|it| (it.name.clone(), it.kind)))
         };
         if volumes(state.newest_definition(guest.guest)) != volumes(state.definition(guest.guest)) {
-            let why = format!(
+            let why = text!(
                 "{0} gets other volumes when it stops: run `hearth guest reboot {0}` or \
                  `hearth guest revert {0}` first",
                 guest.name
@@ -307,7 +305,7 @@ impl Rollback {
         }
         match waited {
             Waited::Complete => Ok(()),
-            _ => Err(Code::Timeout.error(format!(
+            _ => Err(Code::Timeout.error(text!(
                 "{name} does not stop, and is not rolled back: see `hearth why {name}`"
             ))),
         }
@@ -341,7 +339,7 @@ impl Rollback {
         }
         roll_back(client, primary).map_err(|error| {
             error.map_message(|why| {
-                format!(
+                text!(
                     "{why}. {name} is rolled back only if \
                      `hearth guest snapshot {name} --list` shows {kept}"
                 )

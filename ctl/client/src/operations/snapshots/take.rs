@@ -224,7 +224,7 @@ pub fn discard(
     };
     for board in boards.iter() {
         if let Err(why) = change_catalogs(client, &guest.view, BoardSet::of(board), &task) {
-            client.note(format!(
+            client.note(text!(
                 "{why}; if snapshot {name} is left, `hearth guest snapshot {} {name} --delete` deletes it",
                 guest.name
             ));

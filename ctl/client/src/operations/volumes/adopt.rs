@@ -70,7 +70,7 @@ impl Request for AdoptRequest {
                 && (named.is_empty() || named.contains(board))
         }));
         let Some(&(_, first)) = foreign.first() else {
-            return Err(Code::NotFound.error(format!(
+            return Err(Code::NotFound.error(text!(
                 "no board that answers has a foreign volume {name}: see `hearth volume list`"
             )));
         };
@@ -98,7 +98,7 @@ impl Request for AdoptRequest {
             let own = Vec::from_iter(view.state.boards_of(volume).iter().filter(may_have_own));
             if !own.is_empty() {
                 let (own, board) = (name_list(&view, &own), view.board_name(foreign[0].0));
-                return Err(Code::Conflict.error(format!(
+                return Err(Code::Conflict.error(text!(
                     "guest {guest} has another volume {name}, whose data is or may be on {}. `hearth volume export \
                      {name} FILE --board {board}` saves the foreign one, and `hearth volume remove {name} --board \
                      {board}` removes it",

@@ -61,7 +61,7 @@ pub fn repair_from_copies(
                     match copy_chunk(client, (name, stored.dataset, chunk), source, *board) {
                         Err(error) if error.code == Code::Cancelled => return Err(error),
                         Err(error) => {
-                            client.note(format!("{error}; a block of {name} is not repaired"))
+                            client.note(text!("{error}; a block of {name} is not repaired"))
                         }
                         Ok(()) => {}
                     }

@@ -102,7 +102,7 @@ impl Request for CheckRequest {
         let pools = name_list(&check.view, &check.pools).into_iter();
         effects
             .steps
-            .extend(pools.map(|board| format!("{board} scrubs {}", check.name)));
+            .extend(pools.map(|board| text!("{board} scrubs {}", check.name)));
         Ok((effects, check))
     }
 
@@ -149,8 +149,7 @@ impl Request for CheckRequest {
                 4 * blocks
             ));
         }
-        let report =
-            report.inspect_err(|_| client.notes(scrubs.iter().map(ToString::to_string)))?;
+        let report = report.inspect_err(|_| client.notes(scrubs.iter().map(ScrubResult::text)))?;
         Ok(CheckReport {
             pending: report.pending || scrubs.iter().any(|it| it.pending),
             scrubs,
@@ -223,7 +222,7 @@ impl Comparer {
         };
         let (guest_name, owner) = (view.guest_name(guest), entry.owner);
         if entry.phase != Phase::Running {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "{guest_name} does not run, and only the board that runs it can compare: {}",
                 view.start_advice(guest)
             )));
@@ -334,7 +333,7 @@ impl Comparer {
                     let done = u64::from(state.done);
                     meter.show(done / 10, bytes / 1000 * done);
                 }
-                Some(_) => return Err(Code::Conflict.error(format!(
+                Some(_) => return Err(Code::Conflict.error(text!(
                     "the copies are not in sync (see `hearth why {guest}`). Try again when they are"
                 ))),
                 None if last_reply.elapsed() > SILENCE_TIMEOUT => {

@@ -10,7 +10,7 @@ use super::identity::delete_kept;
 use super::task::{RELEASE_TIMEOUT, removal, run_task};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::replicas::names_of;
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result, Text};
 
 /// Removes volumes that an operation no longer needs, even if it was cancelled. Failures are reported as notes.
 pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[VolumeName], board: BoardId) {
@@ -22,8 +22,8 @@ pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[VolumeName], b
     }
 }
 
-fn leftover_note(why: &Error, name: &VolumeName, board: &str) -> String {
-    format!("{why}; `hearth volume remove {name} --board {board}` frees the space of {name}")
+fn leftover_note(why: &Error, name: &VolumeName, board: &str) -> Text {
+    text!("{why}; `hearth volume remove {name} --board {board}` frees the space of {name}")
 }
 
 /// Removes an unused volume if it exists. Its board may first have to learn that it is unused, or finish another job.

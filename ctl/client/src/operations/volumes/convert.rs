@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{board_ids, hosts};
-use crate::{Client, Result};
+use crate::{Client, Result, Text};
 
 /// Asks that boards' disks have pools.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -32,7 +32,7 @@ pub struct ExtentDisk {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Converted {
     /// A summary.
-    pub done: String,
+    pub done: Text,
     /// True, since no running board uses extents.
     pub complete: bool,
     /// Always empty.
@@ -55,14 +55,14 @@ pub fn confirm_pools(client: &mut Client, request: &ConvertRequest) -> Result<Co
     let lines = boards.into_iter().map(|board| {
         let name = view.board_name(board);
         match view.state.disks.pools.has(board) {
-            true => format!("{name} has a pool"),
+            true => text!("{name} has a pool"),
             false => {
-                format!("{name} has no disk in use; if it should, see `hearth board log {name}`")
+                text!("{name} has no disk in use; if it should, see `hearth board log {name}`")
             }
         }
     });
     Ok(Converted {
-        done: Vec::from_iter(lines).join("\n"),
+        done: Text::join(lines, "\n"),
         complete: true,
         boards: Vec::new(),
         converted: Vec::new(),

@@ -26,7 +26,7 @@ use crate::operations::single_copy;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Result, Text, Wait, Waited};
 
 /// How long a migrated guest's new board may take to get the last of its snapshots.
 const SNAPSHOTS_TIMEOUT: Duration = crate::cluster::wait::DISK_WAIT;
@@ -153,7 +153,7 @@ fn prepare(
     let to = optional_board(client, request.to.as_deref())?;
     let from = optional_board(client, request.from.as_deref())?;
     let Some(guest) = attachments(view, &name).next().map(|it| it.guest) else {
-        return Err(Code::NotFound.error(format!(
+        return Err(Code::NotFound.error(text!(
             "no guest has a volume {name}: see `hearth volume list`"
         )));
     };
@@ -162,7 +162,7 @@ fn prepare(
         .replicas(guest)
         .map_or(1, |it| usize::from(it.rules.copies));
     if to.is_some() && wanted <= current || from.is_some() && (current, wanted) != (3, 2) {
-        return Err(Code::InvalidRequest.error(format!(
+        return Err(Code::InvalidRequest.error(text!(
             "{name} has copies = {current}. --to is for a further one, --from for going \
              from three to two; `hearth volume move {}` moves a copy to another board",
             view.guest_name(guest)
@@ -175,9 +175,9 @@ fn prepare(
         (3, 2) => Transition::DropThird(DroppedReplica::check(client, view, guest, from)?),
         // The cluster state that boards show meanwhile may be old.
         _ if view.leader.is_none() => {
-            return Err(
-                Code::NoLeader.error("there is no leader: see `hearth status`, and try again")
-            );
+            return Err(Code::NoLeader.error(text!(
+                "there is no leader: see `hearth status`, and try again"
+            )));
         }
         _ => Transition::None,
     };
@@ -188,7 +188,7 @@ fn prepare(
 fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Vec<Loss>> {
     let (owner, name) = (main_board(view, guest)?, view.guest_name(guest));
     if view.state.protection_state(guest).wanted != Protection::None {
-        return Err(Code::Conflict.error(format!(
+        return Err(Code::Conflict.error(text!(
             "{name} is protected, and its standby needs another copy: run `hearth \
              protect {name} --off` first"
         )));
@@ -205,7 +205,7 @@ fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Re
 fn main_board(view: &ClusterView, id: GuestId) -> Result<BoardId> {
     let name = view.guest_name(id);
     if view.state.pending(id).is_some() {
-        return Err(Code::Conflict.error(format!(
+        return Err(Code::Conflict.error(text!(
             "a change of {name} waits for its next start, and counts on its volumes as \
              they are: run `hearth guest reboot {name}` or `hearth guest revert {name}` first"
         )));
@@ -235,7 +235,7 @@ fn main_board(view: &ClusterView, id: GuestId) -> Result<BoardId> {
     current
         .min_by_key(|it| (is_drained(*it), *it != guest.owner))
         .ok_or_else(|| {
-            Code::Conflict.error(format!("guest {name}: {}", replicas::undecided(view, id)))
+            Code::Conflict.error(text!("guest {name}: {}", replicas::undecided(view, id)))
         })
 }
 
@@ -289,7 +289,7 @@ impl SecondCopy {
     pub fn for_evacuation(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Self> {
         Self::check(client, view, guest, None, |board| {
             let is_drained = view.state.board(board).is_some_and(|it| it.drained);
-            is_drained.then(|| format!("{} is drained", view.board_name(board)))
+            is_drained.then(|| text!("{} is drained", view.board_name(board)))
         })
     }
 
@@ -299,7 +299,7 @@ impl SecondCopy {
         view: &ClusterView,
         guest: GuestId,
         to: Option<BoardId>,
-        veto: impl Fn(BoardId) -> Option<String>,
+        veto: impl Fn(BoardId) -> Option<Text>,
     ) -> Result<Self> {
         let (from, guest_name) = (main_board(view, guest)?, view.guest_name(guest));
         let names = names_of(&view.state, guest);
@@ -311,9 +311,7 @@ impl SecondCopy {
         let obstacle = |board: BoardId| {
             let name = view.board_name(board);
             let Some(disk) = disk_of(&disks, board) else {
-                return Some(format!(
-                    "{name} does not answer, or has no disk with volumes"
-                ));
+                return Some(text!("{name} does not answer, or has no disk with volumes"));
             };
             let clash = names
                 .iter()
@@ -322,11 +320,11 @@ impl SecondCopy {
                 .or_else(|| disk.check_total(originals.iter()).err());
             veto(board).or(clash.map(|it| it.message)).or_else(|| {
                 let why = would_accept(view, &replication(view, guest, board)).err()?;
-                Some(format!("{name}: {why}"))
+                Some(text!("{name}: {why}"))
             })
         };
         if to == Some(from) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "{guest_name} is on {} already",
                 view.board_name(from)
             )));
@@ -340,12 +338,12 @@ impl SecondCopy {
         // Among equals the last board is chosen, since new guests start on the first.
         let best = rank(view, suitable.rev(), BoardSet(0)).first().copied();
         let Some(to) = best else {
-            let reasons: String = candidates
+            let reasons: Text = candidates
                 .into_iter()
                 .filter_map(obstacle)
-                .map(|it| format!("; {it}"))
+                .map(|it| text!("; {it}"))
                 .collect();
-            return Err(Code::Refused.error(format!(
+            return Err(Code::Refused.error(text!(
                 "a local volume of {guest_name} is on {}, and no other board \
                  can have a copy{reasons}",
                 view.board_name(from)
@@ -411,7 +409,7 @@ impl SecondCopy {
             .and_then(|()| client.view())
             .and_then(|now| localize(client, &now, self.guest));
         if let (Err(why), Some(name)) = (localized, self.names.first()) {
-            client.note(format!(
+            client.note(text!(
                 "the volumes of {} are still kept on two boards ({why}): `hearth volume \
                  copies {name} 1` ends that",
                 view.guest_name(self.guest)
@@ -455,7 +453,7 @@ fn wait_for_snapshots(client: &mut Client, guest: GuestId) -> Result<()> {
                 .iter()
                 .filter(|it| kept.iter().all(|other| other.id != it.id));
             missing.extend(
-                own.map(|it| format!("only {} has snapshot {}", view.board_name(board), it.name)),
+                own.map(|it| text!("only {} has snapshot {}", view.board_name(board), it.name)),
             );
         }
         Ok(missing)
@@ -463,7 +461,7 @@ fn wait_for_snapshots(client: &mut Client, guest: GuestId) -> Result<()> {
     match waited {
         Waited::Complete => Ok(()),
         Waited::Cancelled(missing) | Waited::TimedOut(missing) => {
-            Err(Code::Conflict.error(missing.join("; ")))
+            Err(Code::Conflict.error(Text::join(&missing, "; ")))
         }
     }
 }

@@ -188,7 +188,7 @@ fn boards_with_space(
                 1 => "only one board has".into(),
                 count => format!("only {count} boards have"),
             };
-            Code::NoSpace.error(format!(
+            Code::NoSpace.error(text!(
                 "{boards} space for it: `hearth volume list` shows how much each has"
             ))
         }));

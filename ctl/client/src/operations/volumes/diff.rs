@@ -124,8 +124,9 @@ impl Diff {
         to.copies
             .retain(|copy| from.copies.iter().any(|it| it.board == copy.board));
         if to.copies.is_empty() {
-            return Err(Code::NotFound
-                .error("no board that answers has both snapshots: see `hearth volume list`"));
+            return Err(Code::NotFound.error(text!(
+                "no board that answers has both snapshots: see `hearth volume list`"
+            )));
         }
         Ok(Self {
             name,

@@ -234,7 +234,7 @@ pub fn mib(bytes: u64) -> Result<u32> {
 
 /// The error for a board whose disk is unknown.
 pub fn no_disk(view: &ClusterView, board: BoardId) -> Error {
-    Code::Unreachable.error(format!(
+    Code::Unreachable.error(text!(
         "{} does not answer, or has no disk with volumes: see `hearth volume list`",
         view.board_name(board)
     ))
@@ -242,7 +242,7 @@ pub fn no_disk(view: &ClusterView, board: BoardId) -> Error {
 
 /// The error for a volume that no answering board has.
 pub fn no_volume(name: &VolumeName) -> Error {
-    Code::NotFound.error(format!(
+    Code::NotFound.error(text!(
         "no board that answers has a volume {name}: see `hearth volume list`"
     ))
 }

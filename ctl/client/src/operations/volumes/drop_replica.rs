@@ -9,7 +9,7 @@ use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::words::listed;
 use crate::operations::replicas::{self, board_names, fallback};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 /// One of three replicas that is to be removed.
 pub struct DroppedReplica {
@@ -70,7 +70,7 @@ pub fn replica_loss(
         .on(&board)
         .of(&volumes)
         .with_snapshots(snapshots.iter().flatten());
-    loss.text += ". `hearth volume check` shows whether what stays is sound";
+    loss.text += text!(". `hearth volume check` shows whether what stays is sound");
     Ok(loss)
 }
 
@@ -96,7 +96,7 @@ pub(super) fn choose_from(
 /// standby's. A tie between two gives `None`; among three the last board loses.
 fn least_valuable(view: &ClusterView, id: GuestId, replicas: &Replicas) -> Option<BoardId> {
     let owner = view.owner(id);
-    let is_out = |board: &BoardId| view.state.tenure(*board).0 == 0 || !view.is_heard(*board);
+    let is_out = |board: &BoardId| !view.is_member(*board) || !view.is_heard(*board);
     let lacks = |board: &BoardId| !view.state.in_sync(id).has(*board);
     let standby = view
         .state
@@ -121,55 +121,52 @@ fn least_valuable(view: &ClusterView, id: GuestId, replicas: &Replicas) -> Optio
 }
 
 /// Says why the replica on `from` cannot be dropped, and what to do.
-fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId) -> Option<String> {
+fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId) -> Option<Text> {
     let (name, on) = (view.guest_name(id), view.board_name(from));
     if !replicas.boards.has(from) {
         let boards = board_names(view, replicas.boards);
-        return Some(format!(
+        return Some(text!(
             "{on} has no copy of the volumes of {name}: they are on {boards}"
         ));
     }
-    let wait = view
-        .failover_wait(id)
-        .map(|wait| format!("{name} is {wait}"));
+    let wait = view.failover_wait(id).map(|wait| text!("{name} is {wait}"));
     // If the fenced board has the only current copy, ending the wait would not be enough.
     let is_last = view.state.awaits_board(id) && view.state.with_data(id) == BoardSet::of(from);
     if wait.is_some() && (!is_last || replicas.in_sync.is_empty()) {
         return wait;
     }
     if view.owner(id) == Some(from) && view.is_active(id) {
-        return Some(format!(
+        return Some(text!(
             "{name} runs on {on}, and writes there: run `hearth migrate {name}` first"
         ));
     }
     let others: Vec<_> = replicas.boards.iter().filter(|it| *it != from).collect();
     let is_kept = view.state.is_kept_by_boards(id);
     if is_kept && view.state.in_sync(id).is_empty() {
-        return Some(format!("guest {name}: {}", replicas::undecided(view, id)));
+        return Some(text!("guest {name}: {}", replicas::undecided(view, id)));
     }
     if replicas.in_sync.is_empty() {
-        return Some(format!(
+        return Some(text!(
             "it is not known yet which copy has the data of {name}: start it first \
              (`hearth why {name}` says what it waits for)"
         ));
     }
-    let has_data =
-        |it: &&BoardId| view.state.has_data_on(id, **it) && view.state.tenure(**it).0 != 0;
+    let has_data = |it: &&BoardId| view.state.has_data_on(id, **it) && view.is_member(**it);
     let has_data = others.iter().any(|it| has_data(&it));
     (!has_data).then(|| {
         let others: Vec<_> = others.iter().map(|it| view.board_name(*it)).collect();
         let others = listed(&others, "or");
-        let advice = if view.state.tenure(from).0 == 0 {
-            format!(
+        let advice = if !view.is_member(from) {
+            text!(
                 "bring it back. If it is gone for good, {}",
                 fallback::without(view, id, BoardSet::of(from))
             )
         } else if view.is_owned(id) || is_kept {
-            format!("wait until {others} has it, too (`hearth status`)")
+            text!("wait until {others} has it, too (`hearth status`)")
         } else {
-            format!("start it, and wait until {others} has the data, too (`hearth status`)")
+            text!("start it, and wait until {others} has the data, too (`hearth status`)")
         };
-        format!("only {on} has all of the data of {name}: {advice}")
+        text!("only {on} has all of the data of {name}: {advice}")
     })
 }
 

@@ -23,7 +23,7 @@ use crate::operations::replicas::fallback::incomplete_boards;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 /// Asks to export a snapshot, or a volume that no guest is writing to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -83,7 +83,7 @@ impl Request for ExportRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Export)> {
         let export = Export::check(client, self)?;
         let size = Size(export.copies[0].bytes);
-        let step = format!(
+        let step = text!(
             "write volume {} ({size}) to {}",
             self.name,
             self.file.display()
@@ -132,7 +132,7 @@ pub(crate) struct Export {
     /// The only one is a copy whose resync has not finished, which can only be salvaged.
     is_incomplete: bool,
     losses: Vec<Loss>,
-    warning: Option<String>,
+    warning: Option<Text>,
 }
 
 impl Export {
@@ -158,7 +158,7 @@ impl Export {
         if let (true, &[board]) = (request.salvage, &named[..])
             && let Some(copy) = incomplete_copy(&view, &name, &disks, board)
         {
-            let warning = format!(
+            let warning = text!(
                 "the copy on {} is incomplete, so any part of the file may be missing or out of date",
                 view.board_name(board)
             );
@@ -173,7 +173,7 @@ impl Export {
             });
         }
         let mut warning = None;
-        let copies = source::choose(&view, &name, &disks, &named, |it| warning = Some(it))?;
+        let copies = source::choose(&view, &name, &disks, &named, |it| warning = Some(it.into()))?;
         let writer = copies
             .iter()
             .flat_map(|it| source::users(&view, &name, it.board))
@@ -195,16 +195,17 @@ impl Export {
             .guest(id)
             .is_some_and(|it| it.wanted == Wanted::Stopped);
         Err(Code::Conflict.error(match (is_stopping, request.salvage) {
-            (true, _) => format!(
+            (true, _) => text!(
                 "{guest} has not stopped yet: `hearth guest stop {guest} --wait` waits for that"
             ),
-            (false, true) => format!(
-                "{guest} runs, and writes to it: run `{}` first",
+            (false, true) => text!(
+                "{guest} runs, and writes to it: run {} first",
                 stop_command(&view.state, id)
             ),
-            (false, false) => format!(
+            (false, false) => text!(
                 "{guest} runs, and writes to it: `hearth volume snapshot {name} {name}-copy` \
-                 takes a snapshot, which can be exported"
+                 takes a snapshot, which can be exported. For the volume itself, run {} first",
+                stop_command(&view.state, id)
             ),
         }))
     }

@@ -16,7 +16,7 @@ use crate::operations::replicas::{self, fallback};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Done, Result};
+use crate::{Client, ClusterView, Code, Done, Result, Text};
 
 /// Asks to make one board's replica the current one, even if others have newer data.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -109,9 +109,10 @@ fn prepare(client: &mut Client, request: &ForceRequest) -> Result<Forced> {
     }
     // Another volume may have been given that name since, and an offline board cannot say.
     if is_former && !matches!(state_on(&copies, board), CopyState::Replica(_)) {
-        return Err(Code::Conflict.error(format!(
+        return Err(Code::Conflict.error(text!(
             "{} does not answer, or no longer has its former copy of {}: see `hearth volume list`",
-            request.board, request.guest
+            request.board,
+            request.guest
         )));
     }
     let losses = losses(
@@ -146,18 +147,18 @@ fn least_useful(view: &ClusterView, id: GuestId, set: &Replicas) -> Option<Board
 }
 
 /// Says why a guest with replicas on `holders` cannot be forced to the one on `board`, and what to do.
-fn obstacle(view: &ClusterView, id: GuestId, holders: BoardSet, board: BoardId) -> Option<String> {
+fn obstacle(view: &ClusterView, id: GuestId, holders: BoardSet, board: BoardId) -> Option<Text> {
     let guest = view.state.guest(id)?;
     let (name, on) = (&guest.name, view.board_name(board));
     if !holders.has(board) {
         let boards: Vec<_> = holders.iter().map(|it| view.board_name(it)).collect();
         let boards = listed(&boards, "or");
-        return Some(format!(
+        return Some(text!(
             "{on} has no copy of the volumes of {name}: choose {boards}"
         ));
     }
     view.is_active(id).then(|| {
-        format!(
+        text!(
             "{name} is {} on {}: `hearth guest stop {name} --wait` first, and start it \
              again afterwards",
             words::phase(guest.phase),
@@ -187,10 +188,10 @@ fn state_on(copies: &Copies, board: BoardId) -> CopyState {
 }
 
 /// Says why the replica on `board` is useless: it is missing, incomplete, or new while another one is not.
-fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) -> Option<String> {
+fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) -> Option<Text> {
     let (name, here) = (view.guest_name(id), view.board_name(board));
     if fallback::incomplete_boards(view, id).has(board) {
-        return Some(format!(
+        return Some(text!(
             "the copy of {name} on {here} is incomplete, since its resync has not finished. If no board with newer \
              data can return, {}",
             fallback::without(view, id, BoardSet::of(board))
@@ -202,14 +203,14 @@ fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) ->
     let has_members = (view.state.replicas(id)).is_some_and(|it| !it.in_sync.is_empty());
     let is_unused = view.volume_report(board).of(id) == Readiness::Unused;
     match (state_on(copies, board), other) {
-        (CopyState::Missing, _) => Some(format!(
+        (CopyState::Missing, _) => Some(text!(
             "the disk of {here} does not have the volumes of {name}: see `hearth volume list`"
         )),
-        (CopyState::New, Some(other)) => Some(format!(
+        (CopyState::New, Some(other)) => Some(text!(
             "the copy on {here} is new or incomplete, and {other} has one that was once \
              in sync: choose `--board {other}`"
         )),
-        (CopyState::New, None) if has_members && is_unused => Some(format!(
+        (CopyState::New, None) if has_members && is_unused => Some(text!(
             "the copy of {name} on {here} has never been in sync. If no board with its data can return, {}",
             fallback::without(view, id, BoardSet::of(board))
         )),
@@ -274,7 +275,7 @@ fn losses(
 }
 
 /// Describes the result, and what the guest still waits for.
-fn summary(view: &ClusterView, id: GuestId, board: BoardId) -> String {
+fn summary(view: &ClusterView, id: GuestId, board: BoardId) -> Text {
     let (name, on) = (view.guest_name(id), view.board_name(board));
     let entry = view.state.board(board);
     let is_out = entry.is_some_and(|it| it.tenure == Tenure(0));
@@ -283,11 +284,11 @@ fn summary(view: &ClusterView, id: GuestId, board: BoardId) -> String {
         .guest(id)
         .is_some_and(|it| it.wanted == Wanted::Stopped);
     let next = match (is_stopped, is_out) {
-        (true, _) => format!(": `hearth guest start {name}` starts it"),
-        (false, true) => format!(", and waits until {on} is in the cluster"),
-        (false, false) => String::new(),
+        (true, _) => text!(": `hearth guest start {name}` starts it"),
+        (false, true) => text!(", and waits until {on} is in the cluster"),
+        (false, false) => Text::default(),
     };
-    format!("{name} continues from the copy of its volumes on {on}{next}")
+    text!("{name} continues from the copy of its volumes on {on}{next}")
 }
 
 #[cfg(test)]

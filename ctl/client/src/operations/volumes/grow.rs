@@ -15,6 +15,7 @@ use super::disks::{
     Disk, VolumeInfo, board_ids, disks, expected_boards, is_to_run, mib, name_list, no_volume,
     volume_name,
 };
+use super::inventory::VolumeRole;
 use super::provision::volume_of;
 use super::task::{start_task, wire_name};
 use crate::cluster::submit::submit;
@@ -22,7 +23,7 @@ use crate::cluster::wait::{DISK_WAIT, Waited, wait_asking};
 use crate::cluster::words::listed;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Result, Wait};
+use crate::{Client, ClusterView, Code, Result, Text, Wait};
 
 /// Asks to grow a volume. Its guest may run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -134,7 +135,7 @@ impl GrowthOrder {
             has_grown = !copies.is_empty();
             let small = copies.iter().filter(|it| it.1.bytes < u64::from(mib) << 20);
             let describe = |(board, copy): &(BoardId, VolumeInfo)| {
-                format!("volume {} grows on {}", copy.name, view.board_name(*board))
+                text!("volume {} grows on {}", copy.name, view.board_name(*board))
             };
             Ok(small.map(describe).collect())
         })?;
@@ -223,7 +224,7 @@ fn growable_on(
             )));
         }
         if volume.growth_bytes(bytes) > disk.free_bytes {
-            let why = format!(
+            let why = text!(
                 "the disk of {} has only {} free: see `hearth volume list`{}",
                 disk.board,
                 Size(disk.free_bytes),
@@ -237,4 +238,19 @@ fn growable_on(
         return Err(no_volume(name));
     }
     Ok(Targets { boards, order })
+}
+
+/// A note for each guest's volume on `disk` that is smaller than it is to be.
+pub(crate) fn waiting_notes(view: &ClusterView, disk: &Disk) -> impl Iterator<Item = Text> {
+    disk.volumes.iter().filter_map(|copy| {
+        let volume = view.state.all_volumes().find(|it| it.id == copy.id)?;
+        let (bytes, board) = (u64::from(volume.size_mib) << 20, &disk.board);
+        (copy.role == VolumeRole::Attached && copy.bytes < bytes).then(|| {
+            text!(
+                "volume {} has yet to grow to {} on {board}, which takes free space there (`hearth volume list`)",
+                copy.name,
+                Size(bytes)
+            )
+        })
+    })
 }

@@ -5,13 +5,14 @@ use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::{Denied, DetachedVolume, Operation, Outcome, VolumeFate};
 use storage::VolumeName;
 
-use super::disks::{disk_of, disks, no_disk, no_volume};
+use super::disks::{Disk, disk_of, disks, no_disk, no_volume};
 use super::inventory::VolumeRole;
 use super::task::{RELEASE_TIMEOUT, new_job_id, run_when_released, wire_name};
 use crate::cluster::submit::{accepted, submit};
 use crate::cluster::wait::{Waited, wait_until};
 use crate::operations::replicas::board_names;
-use crate::{Client, ClusterView, Code, Result};
+use crate::plan::executor::stale_plan;
+use crate::{Client, ClusterView, Code, Result, Text};
 
 /// The ID for a volume that the cluster does not know yet.
 fn new_volume_id() -> Result<VolumeId> {
@@ -126,6 +127,43 @@ pub fn adopt_as_new(client: &mut Client, name: &VolumeName, boards: BoardSet) ->
     mark_and_record(client, &view, (name, None), boards, false)
 }
 
+/// Gives a kept volume a new ID, on all boards that answer. A copy that comes back with the old one is foreign.
+///
+/// # Errors
+/// A board stops answering. The copies that were marked until then are kept under the new ID.
+pub fn renew_id(client: &mut Client, name: &VolumeName, old: VolumeId) -> Result<()> {
+    let view = client.view()?;
+    let kept = view.state.kept_volumes().find(|it| it.id == old);
+    let kept = kept.ok_or_else(|| stale_plan(text!("the volume {name} is no longer kept")))?;
+    let (id, disks) = (new_volume_id()?, disks(client, &view, &[])?);
+    let has_copy = |disk: &Disk| disk.any_volume(name).is_some_and(|it| it.id == old);
+    let mut marked = BoardSet(0);
+    // A copy is foreign between its mark and the record.
+    let result = client.uncancellable(|client| {
+        let mut holders = disks.iter().filter(|it| has_copy(&it.1));
+        holders.try_for_each(|&(board, _)| {
+            run_when_released(client, &view, board, &marking(name, id))?;
+            marked.set(board, true);
+            Ok(())
+        })
+    });
+    record(
+        client,
+        (name, id),
+        kept.boards & marked,
+        kept.current & marked,
+    )
+    .and(result)
+}
+
+fn marking(name: &VolumeName, volume_id: VolumeId) -> JobTask {
+    JobTask::Mark {
+        name: wire_name(name),
+        volume_id,
+        replaces: true,
+    }
+}
+
 fn mark_and_record(
     client: &mut Client,
     view: &ClusterView,
@@ -144,13 +182,8 @@ fn mark_and_record(
     let foreign = foreign.find(|it| may_keep_id && it.role == VolumeRole::Foreign);
     let id = id.or(foreign.map(|it| it.id).filter(|it| it.is_valid()));
     let id = id.map_or_else(new_volume_id, Ok)?;
-    let task = JobTask::Mark {
-        name: wire_name(name),
-        volume_id: id,
-        replaces: true,
-    };
     for (board, _) in copies.iter().filter(|it| it.1.id != id) {
-        run_when_released(client, view, *board, &task)?;
+        run_when_released(client, view, *board, &marking(name, id))?;
     }
     let known = view.state.kept_volumes().find(|it| it.id == id);
     let (known, current) = known.map(|it| (it.boards, it.current)).unwrap_or_default();
@@ -192,7 +225,9 @@ fn await_free_name(
     match await_deletion(client, name.as_str(), boards)? {
         Waited::Complete => Ok(()),
         Waited::Cancelled(_) => Err(Code::Cancelled.error("cancelled: no volume was created")),
-        Waited::TimedOut(left) => Err(Code::Busy.error(format!("{}: try again", left.concat()))),
+        Waited::TimedOut(left) => {
+            Err(Code::Busy.error(text!("{}: try again", Text::join(&left, ""))))
+        }
     }
 }
 
@@ -200,13 +235,13 @@ fn await_deletion(client: &mut Client, name: &str, boards: BoardSet) -> Result<W
     wait_until(client, Some(RELEASE_TIMEOUT), &mut |view| {
         let left = Some(deleting_now(view, name, boards)).filter(|it| !it.is_empty());
         let boards = left.map(|it| board_names(view, it));
-        Vec::from_iter(boards.map(|it| format!("the volume {name} is still being deleted on {it}")))
+        Vec::from_iter(boards.map(|it| text!("the volume {name} is still being deleted on {it}")))
     })
 }
 
 /// Those of `boards` that have to delete a volume of that name, and can.
 fn deleting_now(view: &ClusterView, name: &str, boards: BoardSet) -> BoardSet {
-    let can_delete = |board: &BoardId| view.answers(*board) && view.state.tenure(*board).0 != 0;
+    let can_delete = |board: &BoardId| view.answers(*board) && view.is_member(*board);
     let ordered = view.state.boards_deleting(name) & boards & view.state.disks.pools;
     ordered.iter().filter(can_delete).collect()
 }

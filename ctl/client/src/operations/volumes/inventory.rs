@@ -8,7 +8,7 @@ use storage::VolumeName;
 
 use crate::base::ids::{FormatId, hex, hex_volume_id};
 use crate::plan::loss::{Loss, SnapshotName, VolumeFingerprint};
-use crate::{Code, Result};
+use crate::{Code, Result, Text};
 
 /// A board's disk and its volumes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -153,10 +153,12 @@ impl Disk {
     }
 
     /// What to append to a refusal for lack of space.
-    pub(crate) fn estimate_advice(&self) -> &'static str {
+    pub(crate) fn estimate_advice(&self) -> Text {
         match self.is_estimated() {
-            true => ". That is a cautious estimate: try again after `hearth volume list --wait`",
-            false => "",
+            true => {
+                text!(". That is a cautious estimate: try again after `hearth volume list --wait`")
+            }
+            false => "".into(),
         }
     }
 
@@ -203,18 +205,18 @@ impl Disk {
             Some(it) if it.used => Code::AlreadyExists.error(format!(
                 "{board} has a volume {name} already, which is a guest's"
             )),
-            Some(it) if it.is_namesake => Code::AlreadyExists.error(format!(
+            Some(it) if it.is_namesake => Code::AlreadyExists.error(text!(
                 "{board} has a volume {name} of {} that is not its guest's. `hearth volume adopt {name}` gives it to a \
                  guest that has no other, `hearth volume export {name} FILE --board {board}` saves it, and `hearth \
                  volume remove {name} --board {board}` removes it",
                 Size(it.bytes)
             )),
-            Some(it) => Code::AlreadyExists.error(format!(
+            Some(it) => Code::AlreadyExists.error(text!(
                 "{board} has a volume {name} of {} already: choose another name, or remove \
                  it first (`hearth volume remove {name} --board {board}`)",
                 Size(it.bytes)
             )),
-            None if bytes > self.free_bytes + reused => Code::NoSpace.error(format!(
+            None if bytes > self.free_bytes + reused => Code::NoSpace.error(text!(
                 "{board} has no space for {}: the largest volume that fits has {}{}",
                 Size(bytes),
                 Size(self.free_bytes),
@@ -256,7 +258,7 @@ impl Disk {
         if bytes <= self.free_bytes {
             return Ok(());
         }
-        Err(Code::NoSpace.error(format!(
+        Err(Code::NoSpace.error(text!(
             "{} needs {} of free space {purpose}, and has {}: see `hearth volume list`{}",
             self.board,
             Size(bytes),
@@ -295,7 +297,7 @@ impl Disk {
             Some(it) if it.used && !it.ready => Err(Code::Busy.error(format!(
                 "{board} is still creating the volume {name}: if that command has ended, try again in a few seconds"
             ))),
-            Some(it) if it.used => Err(Code::Conflict.error(format!(
+            Some(it) if it.used => Err(Code::Conflict.error(text!(
                 "the volume {name} of {board} belongs to a guest. `hearth guest disk remove` takes it from the guest, \
                  and `hearth guest delete --volumes` deletes both"
             ))),

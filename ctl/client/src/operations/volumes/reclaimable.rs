@@ -9,9 +9,9 @@ use hearth_pack::Size;
 
 use super::disks::{Disk, VolumeInfo};
 use super::inventory::VolumeRole;
-use crate::ClusterView;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::plan::loss::{Loss, LossKind};
+use crate::{Advice, ClusterView, Text};
 
 /// How many things a note names.
 const MAX_LISTED: usize = 3;
@@ -20,11 +20,11 @@ struct Item {
     /// What removing it frees at most; `None` if that has not been measured.
     bytes: Option<u64>,
     what: String,
-    command: String,
+    command: Advice,
 }
 
 /// Names the largest things that can go from the pool of `board`, if any can.
-pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String> {
+pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<Text> {
     let volumes = disk.volumes.iter().chain(&disk.interrupted);
     let mut items = Vec::from_iter(volumes.filter_map(|it| of_volume(view, board, it)));
     let is_named = |name: &str| {
@@ -35,20 +35,20 @@ pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String
     items.extend(templates.map(|it| Item {
         bytes: Some(it.used_bytes),
         what: format!("template {}", it.name),
-        command: format!("hearth image delete {}", it.name),
+        command: advice!("hearth image delete {}", it.name),
     }));
     items.retain(|it| it.bytes != Some(0));
     items.sort_by_key(|it| Reverse(it.bytes.unwrap_or(u64::MAX)));
     let lines = items.iter().take(MAX_LISTED).map(|it| {
         let size = it.bytes.map(|it| format!(" ({})", Size(it)));
-        format!("{}{}: `{}`", it.what, size.unwrap_or_default(), it.command)
+        text!("{}{}: {}", it.what, size.unwrap_or_default(), it.command)
     });
     let lines = Vec::from_iter(lines);
     (!lines.is_empty()).then(|| {
-        format!(
+        text!(
             "to free the most space on {}, remove {}",
             disk.board,
-            lines.join("; ")
+            Text::join(&lines, "; ")
         )
     })
 }
@@ -58,7 +58,7 @@ pub fn former_copies<'a>(
     view: &'a ClusterView,
     board: BoardId,
     disk: &'a Disk,
-) -> impl Iterator<Item = String> {
+) -> impl Iterator<Item = Text> {
     let state = &view.state;
     let has_moved_on = move |guest| {
         let set = state.replicas(guest);
@@ -74,7 +74,7 @@ pub fn former_copies<'a>(
         let guest = all
             .find(|it| it.id == volume.id && has_moved_on(it.guest))?
             .guest;
-        Some(format!(
+        Some(text!(
             "{board} still has a former copy of volume {name} ({}), which {} no longer uses: \
              `hearth volume remove {name} --board {board}`",
             Size(volume.total_bytes()),
@@ -97,7 +97,7 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
         return (!volume.used).then(|| Item {
             bytes: whole,
             what: format!("the unused volume {name}"),
-            command: format!(
+            command: advice!(
                 "hearth volume remove {name} --board {}",
                 view.board_name(board)
             ),
@@ -110,7 +110,7 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
                 "the trial restore {}, if that has been interrupted",
                 view.guest_name(guest)
             ),
-            command: "hearth backup run".into(),
+            command: advice!("hearth backup run"),
         });
     }
     // The boards delete those of backups by themselves.
@@ -125,7 +125,7 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
             0 => format!("snapshot {oldest} of {name}"),
             others => format!("the {} snapshots of {name}, oldest first", others + 1),
         },
-        command: format!(
+        command: advice!(
             "hearth guest snapshot {} {oldest} --delete",
             view.guest_name(guest)
         ),
@@ -151,7 +151,7 @@ pub fn left_on(view: &ClusterView, board: BoardId, disk: Option<&Disk>) -> Vec<L
         let size = bytes
             .map(|it| format!(" ({})", Size(it)))
             .unwrap_or_default();
-        let text = format!(
+        let text = text!(
             "the {role} volume {name}{size} leaves the cluster with {board}; `hearth volume export {name} FILE --board \
              {board}` saves it first"
         );

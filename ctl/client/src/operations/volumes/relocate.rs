@@ -20,7 +20,7 @@ use crate::operations::replicas::{self, board_names};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Done, Error, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Error, Result, Text, Wait, Waited};
 
 /// Asks to move one replica of a guest's volumes to another board.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -101,7 +101,7 @@ impl Request for MoveRequest {
         let old = view.board_name(from);
         let commands: Vec<_> = names
             .iter()
-            .map(|it| format!("`hearth volume remove {it} --board {old}`"))
+            .map(|it| text!("`hearth volume remove {it} --board {old}`"))
             .collect();
         let to = match new.is_empty() {
             true => String::new(),
@@ -111,10 +111,10 @@ impl Request for MoveRequest {
             Some(true) => ("has moved", "now"),
             _ => ("is moving", "once the other copies are in sync"),
         };
-        let done = format!(
+        let done = text!(
             "{prefix}the copy of {} {verb} from {old}{to}. What is on {old} is unused {when}: {} frees its space",
             listed(&names, "and"),
-            listed(&commands, "and")
+            Text::listed(&commands, "and")
         );
         Ok(Done {
             complete,
@@ -168,7 +168,7 @@ fn prepare(
 
 /// The error for a change that has to wait for the end of a move.
 pub(super) fn move_in_progress(view: &ClusterView, guest: GuestId, leaving: BoardId) -> Error {
-    Code::Busy.error(format!(
+    Code::Busy.error(text!(
         "the copy of {0} on {1} is still moving: wait for that with `hearth volume move {0} --wait`, or cancel it with \
          `hearth volume move {0} --to {1}`",
         view.guest_name(guest),
@@ -181,7 +181,7 @@ fn check_move(view: &ClusterView, guest: GuestId, from: BoardId, to: BoardId) ->
     let (set, in_sync) = (replicas::require(view, guest)?, view.state.in_sync(guest));
     if set.boards.len() == REPLICAS && in_sync.has(from) && in_sync.len() <= MIN_REPLICAS {
         let (name, behind) = (view.guest_name(guest), set.boards - in_sync);
-        return Err(Code::Conflict.error(format!(
+        return Err(Code::Conflict.error(text!(
             "{name} needs its copy on {}, since {} is not in sync. Wait until it is (`hearth status`), or move that \
              copy first",
             view.board_name(from),
@@ -207,7 +207,7 @@ fn wait_for_copies(
             Waited::Complete => {}
             Waited::TimedOut(_) => return Ok(Some(false)),
             Waited::Cancelled(_) => {
-                return Err(Code::Cancelled.error(format!(
+                return Err(Code::Cancelled.error(text!(
                     "stopped waiting: {} continues to resync, and `hearth status` shows its progress",
                     client.board_name(board)
                 )));
@@ -271,7 +271,7 @@ impl NewReplica {
         }
         let disks = counted_disks(client, view, &replicas::names_of(&view.state, guest))?;
         let Some(to) = to.or_else(|| best_other_board(view, guest, replicas, &disks)) else {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "no board can take a copy of {guest_name}: each has one already, is offline, has no disk or may not \
                  run that guest (`hearth volume list`)"
             )));
@@ -301,7 +301,7 @@ impl NewReplica {
                 .as_ref()
                 .is_some_and(|it| it.used || !it.ready || it.bytes != original.bytes)
             {
-                return Err(Code::AlreadyExists.error(format!(
+                return Err(Code::AlreadyExists.error(text!(
                     "{new} has another volume {name}: `hearth volume list` shows it, and `hearth \
                      volume remove {name} --board {new}` removes it if it is unused"
                 )));
@@ -361,7 +361,7 @@ impl NewReplica {
         );
         replica
             .map(Some)
-            .map_err(|error| error.map_message(|why| format!("{context}: {why}")))
+            .map_err(|error| error.map_message(|why| text!("{context}: {why}")))
     }
 
     /// A third replica, on `to` or on the board with the most free space. It never overwrites a volume.
@@ -376,7 +376,7 @@ impl NewReplica {
             replica.volumes.iter().find(|it| it.existing.is_some())
         {
             let board = view.board_name(replica.to);
-            return Err(Code::AlreadyExists.error(format!(
+            return Err(Code::AlreadyExists.error(text!(
                 "{board} has an unused volume {name}: run `hearth volume remove {name} \
                  --board {board}` first"
             )));
@@ -439,7 +439,7 @@ impl NewReplica {
                 VolumeSpec::replica(&volume.name, &volume.original),
                 &[to],
             )
-            .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+            .map_err(|error| error.map_message(|why| text!("{why}. {advice}")))?;
         }
         submit(client, (*self.operation).clone()).map(drop)
     }

@@ -87,7 +87,7 @@ fn refuse_until_restart(view: &ClusterView, name: &VolumeName, board: BoardId) -
     let may_give_up = |guest| view.state.pending(guest).is_some() && is_attached(guest);
     match here.map(|it| it.guest).collect::<Vec<_>>()[..] {
         // A pending change that kept the volume would be a second claim.
-        [guest] if may_give_up(guest) => Err(Code::Conflict.error(format!(
+        [guest] if may_give_up(guest) => Err(Code::Conflict.error(text!(
             "the volume {name} belongs to a guest until that restarts: run `hearth guest reboot {}`",
             view.guest_name(guest)
         ))),
@@ -159,12 +159,12 @@ impl Removal {
         };
         let is_nowhere = boards.is_empty() && away.is_empty();
         if is_nowhere && disks.iter().any(|it| it.1.template(&name).is_some()) {
-            return Err(Code::NotFound.error(format!(
+            return Err(Code::NotFound.error(text!(
                 "{name} is a template: `hearth image delete {name}` deletes it"
             )));
         }
         if is_nowhere {
-            return Err(Code::NotFound.error(format!(
+            return Err(Code::NotFound.error(text!(
                 "no board has a volume {name}: see `hearth volume list`"
             )));
         }

@@ -10,7 +10,7 @@ use super::source;
 use crate::operations::boards::damage::{self, Damage};
 use crate::plan::executor::{Effects, Request, recheck};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Error, Plan as _, Result, Wait};
+use crate::{Client, ClusterView, Code, Error, Plan as _, Result, Text, Wait};
 
 /// An error lists this many damaged locations, and counts the rest.
 const MAX_LISTED: usize = 3;
@@ -85,15 +85,15 @@ pub fn diagnose<T>(
         1..=MAX_LISTED => {}
         all => places.push(format!("and {}", counted(all - MAX_LISTED, "more place"))),
     }
-    let check = replicated.map_or_else(String::new, |_| {
-        format!("`hearth volume check {name}` repairs it from a good copy, if there is one. ")
+    let check = replicated.map_or_else(Text::default, |_| {
+        text!("`hearth volume check {name}` repairs it from a good copy, if there is one. ")
     });
     let repairable = replicated.filter(|name| {
         let writer = source::writer(&view, name, board);
         writer.is_some_and(|it| view.state.in_sync(it.0).iter().count() > 1)
     });
     Ok(Err(Unreadable {
-        error: Code::Damaged.error(format!(
+        error: Code::Damaged.error(text!(
             "nothing was copied, because {} has found damage: {}. {check}`hearth volume \
              export {name} FILE --salvage` copies the volume as it is",
             view.board_name(board),

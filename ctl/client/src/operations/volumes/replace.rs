@@ -85,8 +85,9 @@ impl Request for ImportRequest {
         });
         if let Err(error) = uploaded {
             client.uncancellable(|client| found.discard_upload(client, &error));
-            return Err(error
-                .map_message(|why| format!("{why}. Volume {} keeps its old contents", old.name)));
+            return Err(
+                error.map_message(|why| text!("{why}. Volume {} keeps its old contents", old.name))
+            );
         }
         client.uncancellable(|client| found.exchange(client))?;
         Ok(old.answer(old.copies.iter().map(|it| it.volume.bytes).min()))
@@ -139,7 +140,7 @@ impl Replacement {
             .unwrap_or(0);
         let mut image = client.open_image(&request.source(), Some(smallest))?;
         if image.length() > smallest {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "the image has {}, and the volume {}: create a larger one (`hearth volume create NAME --from {}`)",
                 Size(image.length()),
                 Size(smallest),
@@ -182,14 +183,12 @@ impl Replacement {
             // All copies are named, or those with enough space would keep the old contents under the same name.
             let copies = self.old.copies.iter();
             let boards = Vec::from_iter(copies.map(|it| self.old.view.board_name(it.board))).join(",");
+            let create = advice!("hearth volume create {name} --from {image} --board {boards} --size {}M", bytes >> 20);
+            let create = create.with_flag("--thin", thin).with_flag("--raw", request.raw);
             error.map_message(|why| {
-                format!(
+                text!(
                     "{why}. Free some space, or give up the old contents and their snapshots first: `hearth volume \
-                     remove {name} --board {boards}`, then `hearth volume create {name} --from {image} --board \
-                     {boards} --size {}M{}{}`",
-                    bytes >> 20,
-                    if thin { " --thin" } else { "" },
-                    if request.raw { " --raw" } else { "" }
+                     remove {name} --board {boards}`, then {create}"
                 )
             })
         })
@@ -268,7 +267,7 @@ impl Replacement {
         self.record_current(client, &[])?;
         run_task(client, view, &boards, exchange(name, staged, former)).map_err(|error| {
             error.map_message(|why| {
-                format!(
+                text!(
                     "{why}. Nothing is lost, but the copies of {name} may differ: repeat the import, and then remove \
                      the volumes {staged} and {former}"
                 )

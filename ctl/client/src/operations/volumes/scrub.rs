@@ -1,6 +1,5 @@
 //! Has boards verify every block of a volume and its snapshots against the pool's checksums.
 
-use std::fmt;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
@@ -16,7 +15,7 @@ use super::task::{is_over, run_task, wire_name};
 use super::trouble::unresponsive;
 use crate::base::clock::Stopwatch;
 use crate::cluster::wait::POLL_INTERVAL;
-use crate::{Client, ClusterView, Code, Result, Wait};
+use crate::{Client, ClusterView, Code, Result, Text, Wait};
 
 /// How long a board may be silent while it checks a volume.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,17 +34,16 @@ pub struct ScrubResult {
     pub pending: bool,
 }
 
-impl fmt::Display for ScrubResult {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ScrubResult {
+    /// The result in words.
+    pub fn text(&self) -> Text {
         let (board, checked) = (&self.board, Size(self.checked_bytes));
         match self.bad_blocks {
-            _ if self.pending => write!(
-                f,
-                "{board} is scrubbing its copy: `hearth status` will show any damage"
-            ),
-            0 => write!(f, "{board} has verified {checked}, and found no damage"),
-            bad => write!(
-                f,
+            _ if self.pending => {
+                text!("{board} is scrubbing its copy: `hearth status` will show any damage")
+            }
+            0 => text!("{board} has verified {checked}, and found no damage"),
+            bad => text!(
                 "{board} has verified {checked}, and {} KiB failed their checksums: `hearth status` shows what is \
                  not repaired",
                 bad.saturating_mul(4)
@@ -95,9 +93,9 @@ pub fn scrub(
             reports.iter().map(|it| it.total_bytes).sum(),
         );
         if client.pause(POLL_INTERVAL) {
-            return Err(Code::Cancelled.error(
-                "stopped waiting: the scrub continues, and `hearth status` shows any damage",
-            ));
+            return Err(Code::Cancelled.error(text!(
+                "stopped waiting: the scrub continues, and `hearth status` shows any damage"
+            )));
         }
     }
     let result = |(board, report): (&BoardId, ScrubReport)| ScrubResult {
@@ -109,7 +107,7 @@ pub fn scrub(
     check_not_restarted(client, view, boards)?;
     for (board, report) in boards.iter().zip(&reports) {
         if !report.is_running && report.checked_bytes < report.total_bytes {
-            return Err(Code::Damaged.error(format!(
+            return Err(Code::Damaged.error(text!(
                 "{} could not finish the scrub, because its disk has failed: see `hearth status`",
                 view.board_name(*board)
             )));

@@ -104,7 +104,7 @@ impl Snapshot {
         if let Some((_, Disk { board, .. })) =
             disks.iter().find(|it| it.1.any_volume(&name).is_some())
         {
-            return Err(Code::AlreadyExists.error(format!(
+            return Err(Code::AlreadyExists.error(text!(
                 "{board} has a volume {name} already: choose another name, or remove it \
                  first (`hearth volume remove {name} --board {board}`)"
             )));

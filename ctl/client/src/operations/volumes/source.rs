@@ -62,15 +62,15 @@ pub fn choose(
     let boards: Vec<_> = copies.iter().map(|it| it.board).collect();
     let Some(&first) = boards.first() else {
         if let Some(guest) = incomplete.filter(|_| stale.is_empty()) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "no complete copy of {name} was found. If no board with one can return, {}",
                 last_resort(view, guest)
             )));
         }
-        return Err(match &stale[..] { [] => Code::NotFound.error(format!(
+        return Err(match &stale[..] { [] => Code::NotFound.error(text!(
                 "no board that answers has a volume {name} with all of its data: see `hearth volume list`"
             )),
-            stale => Code::Conflict.error(format!(
+            stale => Code::Conflict.error(text!(
                 "the copy of {name} on {} is not in sync, and may hold old data: read a copy \
                  that is (`hearth why` names it), or make this one count with `hearth volume \
                  force`",
@@ -166,7 +166,7 @@ pub fn choose_snapshot(
     ids.dedup();
     match ids[..] {
         [id] => Ok(SnapshotCopies { id, copies }),
-        [] => Err(Code::NotFound.error(format!(
+        [] => Err(Code::NotFound.error(text!(
             "volume {name} has no snapshot {snapshot}: see `hearth volume list`"
         ))),
         _ => Err(Code::InvalidRequest.error(format!(

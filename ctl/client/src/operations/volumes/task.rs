@@ -167,7 +167,9 @@ impl BoardJob {
 }
 
 fn stopped_waiting() -> crate::Error {
-    Code::Cancelled.error("stopped waiting: `hearth volume list` shows the result")
+    Code::Cancelled.error(text!(
+        "stopped waiting: `hearth volume list` shows the result"
+    ))
 }
 
 /// Runs a task that has no stream on all `boards` at once. If it fails on one, the others still finish.
@@ -226,7 +228,7 @@ pub fn await_jobs(client: &mut Client, mut jobs: Vec<&BoardJob>, wait: Wait) -> 
         }
         explain_delay(client, jobs[0].board, &started, &mut may_be_slow);
         if is_limited && started.elapsed() > SNAPSHOT_TIMEOUT {
-            return Err(Code::Timeout.error(format!(
+            return Err(Code::Timeout.error(text!(
                 "{} has not finished, and may do so later: `hearth status` shows whether the guest's writes wait",
                 client.board_name(jobs[0].board)
             )));

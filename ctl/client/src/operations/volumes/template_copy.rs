@@ -21,13 +21,13 @@ use crate::{Client, ClusterView, Code, Result};
 pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &VolumeName) -> Result<&'a TemplateInfo> {
     let mut all = disks.iter().filter_map(|it| it.1.template(name));
     let first = all.next().ok_or_else(|| {
-        Code::NotFound.error(format!(
+        Code::NotFound.error(text!(
             "no board that answers has a template {name}: `hearth image add {name} FILE` adds it"
         ))
     })?;
     match all.all(|it| it.id == first.id) {
         true => Ok(first),
-        false => Err(Code::Conflict.error(format!(
+        false => Err(Code::Conflict.error(text!(
             "boards have different templates called {name} (`hearth image list`): delete it and add it again"
         ))),
     }
@@ -128,7 +128,7 @@ pub fn provide(
             }
         }
     }
-    Err(Code::Damaged.error(format!(
+    Err(Code::Damaged.error(text!(
         "no board that answers has a good copy of template {name}: run `hearth image add {name} FILE`"
     )))
 }

@@ -26,7 +26,7 @@ use crate::operations::replicas::{self, ReplicaSetStatus};
 use crate::operations::scheduling::advice;
 use crate::operations::services::ServiceReports;
 use crate::operations::snapshots::gaps;
-use crate::{ActionId, Advice, Client, ClusterView, Result};
+use crate::{Advice, Client, ClusterView, Result, Text};
 use notes::{migration_notes, notes};
 
 pub use services::Namesakes;
@@ -86,7 +86,7 @@ pub struct GuestExplanation {
     #[serde(default)]
     pub reason_id: ReasonId,
     /// Where it is, and why, in a sentence.
-    pub summary: String,
+    pub summary: Text,
     /// Where it would go now, if it had no owner.
     pub would_go: Option<String>,
     /// The guest that it would displace there.
@@ -96,8 +96,8 @@ pub struct GuestExplanation {
     /// The first board whose guests would not all fit elsewhere if it were lost.
     pub no_spare_for: Option<String>,
     /// Further findings, with advice.
-    pub notes: Vec<String>,
-    /// The remedies in `summary` and `notes` that one command carries out.
+    pub notes: Vec<Text>,
+    /// The commands that `summary` and `notes` advise.
     #[serde(default)]
     pub advice: Vec<Advice>,
     /// The counters of its NICs, if its board reports them.
@@ -115,15 +115,20 @@ pub struct GuestExplanation {
 }
 
 impl GuestExplanation {
+    fn list_advice(&mut self) {
+        let sentences = [&self.summary].into_iter().chain(&self.notes);
+        self.advice = Text::join(sentences, "").into_parts().1;
+    }
+
     /// The summary and the first note. If no board would take the guest, it also says where their reasons are.
-    pub fn in_short(&self) -> String {
+    pub fn in_short(&self) -> Text {
         let mut text = self.summary.clone();
         if let Some(note) = self.notes.first() {
-            text += &format!("; {note}");
+            text += &text!("; {note}");
         }
         let needs_board = self.wanted == DesiredState::Running && self.board.is_none();
         if needs_board && self.would_go.is_none() || self.notes.iter().any(|it| it == NO_BOARD) {
-            text += &format!(". `hearth why {}` lists each board's reason", self.guest);
+            text += &text!(". `hearth why {}` lists each board's reason", self.guest);
         }
         text
     }
@@ -145,7 +150,7 @@ pub struct BoardVerdict {
     /// Whether the board could run the guest.
     pub fits: bool,
     /// The verdict in words.
-    pub why: String,
+    pub why: Text,
     /// The identifier of `why`.
     #[serde(default)]
     pub why_id: VerdictId,
@@ -176,7 +181,7 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     explanation.cards = nics::ask(client, &view, id)?;
     notes.extend(explanation.cards.iter().flat_map(NicStats::notes));
     for (board, why) in unstarted::ask(client, &view, id)? {
-        notes.push(format!("{board} could not start it: {why}"));
+        notes.push(text!("{board} could not start it: {why}"));
     }
     let is_container = view.state.is_container(id);
     if is_container {
@@ -187,10 +192,7 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     let loads = load::ask_all(client, &view)?;
     let symptoms = health::ask(client, &view)?;
     if let Some((_, symptom)) = symptoms.iter().find(|it| it.0 == id) {
-        notes.insert(
-            0,
-            symptom.explain(name, is_container, &mut explanation.advice),
-        );
+        notes.insert(0, symptom.explain(name, is_container));
     }
     let unresponsive = health::unresponsive(&symptoms);
     notes.extend(advice::why_not_moved(&view, &loads, unresponsive, id));
@@ -214,7 +216,7 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     notes.splice(
         ..0,
         lost.iter()
-            .map(|it| format!("its volumes are affected on {it}")),
+            .map(|it| text!("its volumes are affected on {it}")),
     );
     notes.extend(alerts::waiting_resyncs(
         client,
@@ -231,12 +233,13 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     notes.extend(gaps::Listings::ask(client, &view, pools)?.notes(&view, id));
     let renewing = replicas::ask_resyncs(client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
-    notes.extend(renewing.map(|it| it.1.to_string()));
+    notes.extend(renewing.map(|it| it.1.to_string().into()));
     let protection = ProtectionStatus::ask(client, &view, id)?;
     let lacks = protection.lacks.iter();
-    notes.extend(lacks.map(|why| format!("it is not protected yet: {why}")));
+    notes.extend(lacks.map(|why| text!("it is not protected yet: {why}")));
     notes.extend(protection.notes(&view, id));
     explanation.protection = protection;
+    explanation.list_advice();
     Ok(Explanation::Guest(Box::new(explanation)))
 }
 
@@ -269,21 +272,20 @@ fn explain_with_spare(
         ),
         _ => (words::guest_reason(entry), words::cause(entry.cause())),
     };
-    let mut offered = Vec::new();
     let summary = match (why.wanted, why.phase, why.owner) {
         (Wanted::Stopped, Phase::Unowned, _) => {
-            let start = ActionId::Start.offer(&name, &mut offered);
+            let start = advice!("hearth guest start {name}");
             match why.reason {
                 Reason::PoweredOff | Reason::ShutDown => {
-                    format!("{name} is stopped, because {cause}. {start} starts it")
+                    text!("{name} is stopped, because {cause}. {start} starts it")
                 }
-                _ => format!("{name} is stopped. {start} starts it"),
+                _ => text!("{name} is stopped. {start} starts it"),
             }
         }
-        (_, Phase::Unowned, _) => format!("{name} is waiting to start"),
-        _ if let Some(wait) = view.failover_wait(id) => format!("{name} is {wait}"),
+        (_, Phase::Unowned, _) => text!("{name} is waiting to start"),
+        _ if let Some(wait) = view.failover_wait(id) => text!("{name} is {wait}"),
         (_, _, Some(owner)) if view.leader.is_none() && !view.is_heard(owner) => {
-            format!("{name} was last seen on {}, which is offline", board(owner))
+            text!("{name} was last seen on {}, which is offline", board(owner))
         }
         (_, phase, owner) => {
             let on = owner.map_or_else(|| "nowhere".into(), board);
@@ -292,14 +294,14 @@ fn explain_with_spare(
             let strain = view.state.guest(id).and_then(|it| it.strain.as_ref());
             let strain = strain.filter(|_| is_balanced);
             match strain.and_then(|strain| advice::strain_text(view, id, strain)) {
-                Some(strain) => format!("{name} is {phase} on {on}: {cause}; {strain}"),
+                Some(strain) => text!("{name} is {phase} on {on}: {cause}; {strain}"),
                 None if view.has_failed_over(id) => {
-                    format!("{name} is {phase} on {on}, after a failover to its standby: {cause}")
+                    text!("{name} is {phase} on {on}, after a failover to its standby: {cause}")
                 }
                 None if why.reason == Reason::Drained && view.state.is_live(id) => {
-                    format!("{name} is {phase} on {on}: its former board was drained")
+                    text!("{name} is {phase} on {on}: its former board was drained")
                 }
-                None => format!("{name} is {phase} on {on}: {cause}"),
+                None => text!("{name} is {phase} on {on}: {cause}"),
             }
         }
     };
@@ -315,7 +317,9 @@ fn explain_with_spare(
             (view.state.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
         let mut text = match verdict {
             Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
-            Verdict::NoReplica(_) if let Some(why) = replicas::unverified(view, id, at) => why,
+            Verdict::NoReplica(_) if let Some(why) = replicas::unverified(view, id, at) => {
+                why.into()
+            }
             _ => view.verdict_phrase(at, verdict),
         };
         if fits && view.grace_left_s(at).is_some() {
@@ -371,17 +375,18 @@ fn explain_with_spare(
         policy: view.state.guest_policy(id).into(),
         container: None,
     };
-    let mut notes = notes(&explanation, view, id, why.owner, &mut offered);
+    let mut notes = notes(&explanation, view, id, why.owner);
     notes.splice(..0, stopping::progress(view, id));
     notes.extend(why.owner.and_then(|owner| out_of_reach(view, owner)));
-    notes.extend(migration_notes(view, entry, &mut offered));
+    notes.extend(migration_notes(view, entry));
     if view.is_asleep(id) {
-        let wake = ActionId::Wake.offer(&explanation.guest, &mut offered);
-        notes.push(format!(
+        let wake = advice!("hearth guest wake {}", explanation.guest);
+        notes.push(text!(
             "it has suspended itself. Network traffic or console input wakes it, as does {wake}"
         ));
     }
-    (explanation.notes, explanation.advice) = (notes, offered);
+    explanation.notes = notes;
+    explanation.list_advice();
     Some(explanation)
 }
 

@@ -10,7 +10,7 @@ use crate::base::ids::ManagerId;
 use crate::cluster::words;
 use crate::operations::groups::GroupStatus;
 use crate::operations::services::{ServiceReports, ServiceStatus};
-use crate::{Client, ClusterView, Error, Result};
+use crate::{Client, ClusterView, Error, Result, Text};
 
 /// The service and the group of one name. A guest may have that name, too.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -58,11 +58,7 @@ pub(crate) fn unknown(view: &ClusterView, name: &str) -> Error {
 }
 
 /// Notes on a guest's group, services and soft anti-affinity.
-pub(crate) fn guest_notes(
-    view: &ClusterView,
-    reports: &ServiceReports,
-    id: GuestId,
-) -> Vec<String> {
+pub(crate) fn guest_notes(view: &ClusterView, reports: &ServiceReports, id: GuestId) -> Vec<Text> {
     let (state, name) = (&view.state, view.guest_name(id));
     let mut notes = Vec::new();
     if let Some(group) = state.group_of(id).and_then(|it| state.group(it)) {
@@ -75,7 +71,7 @@ pub(crate) fn guest_notes(
         } else {
             "which adds and deletes members as needed"
         };
-        notes.push(format!(
+        notes.push(text!(
             "it is a member of group {}, {outlook}",
             group.spec.name
         ));
@@ -85,13 +81,13 @@ pub(crate) fn guest_notes(
     for service in ServiceStatus::all(view, reports) {
         if let Some(backend) = service.backends.iter().find(|it| it.guest == name) {
             let (service, state) = (&service.name, backend.state_text());
-            notes.push(format!("as a back end of service {service} it is {state}"));
+            notes.push(text!("as a back end of service {service} it is {state}"));
         }
     }
     if let Some(board) = view.owner(id) {
         for peer in view.in_name_order(unwanted_neighbours(state, id, board)) {
             let peer = view.guest_name(peer);
-            notes.push(format!(
+            notes.push(text!(
                 "it shares its board with {peer}, though it prefers not to"
             ));
         }

@@ -15,10 +15,14 @@ use crate::base::clock::rough_duration;
 use crate::base::ids::{TroubleId, identifiers};
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::operations::backup_schedule::{is_overdue, is_scheduled};
-use crate::{ActionId, Advice, ClusterView};
+use crate::{ClusterView, Phrase, Text};
 
-const RESTORE_FIRST: &str = "this cluster has made no backup yet. If it replaces a lost cluster or SD card, run \
-                             `hearth backup restore --all` before anything else";
+static RESTORE_FIRST: Phrase = Phrase::new(|| {
+    text!(
+        "this cluster has made no backup yet. If it replaces a lost cluster or SD card, run \
+                             `hearth backup restore --all` before anything else"
+    )
+});
 
 identifiers! {
     /// How a tried restore has ended.
@@ -83,7 +87,7 @@ impl LastBackup {
             .filter(|it| self.schedule.is_some() && *it != TrialId::Passed)
     }
 
-    fn overdue_text(&self, guest: &str, now: u64, advice: &mut Vec<Advice>) -> String {
+    fn overdue_text(&self, guest: &str, now: u64) -> Text {
         let what = match self.time {
             None => "it has no backup".into(),
             Some(time) if time > now => {
@@ -94,19 +98,19 @@ impl LastBackup {
                 rough_duration((now - time) * 1_000)
             ),
         };
-        let run = ActionId::BackUp.offer(guest, advice);
+        let run = advice!("hearth backup run {guest}");
         let remedy = match self.failed {
-            Some(_) => format!("the last attempt has failed, and {run} shows why"),
-            None => format!("{run} makes one, and `hearth serve` keeps the schedule"),
+            Some(_) => text!("the last attempt has failed, and {run} shows why"),
+            None => text!("{run} makes one, and `hearth serve` keeps the schedule"),
         };
-        format!("{what}: {remedy}")
+        text!("{what}: {remedy}")
     }
 }
 
 /// Says how much of the backups the schedule has read back, and since when.
-fn verification_note(record: &Verification, now: u64) -> Option<String> {
+fn verification_note(record: &Verification, now: u64) -> Option<Text> {
     let age = |time: u32| rough_duration(now.saturating_sub(time.into()) * 1_000);
-    let mut text = format!(
+    let mut text = text!(
         "{} % of the backups' data ({}) has been read back and verified in the last {}",
         record.parts * 100 / Verification::PARTS,
         Size(u64::from(record.mib) << 20),
@@ -125,11 +129,10 @@ impl ClusterStatus {
         let damage_at = u64::from(view.state.backup_damage_at);
         let mut troubles = Vec::new();
         if damage_at != 0 && !config.repositories().is_empty() {
-            let text = format!(
+            let text = text!(
                 "a repository is damaged, so earlier backups may not restore: {REPAIR_ADVICE}"
             );
-            let repair = Advice::new(ActionId::RepairBackups, None);
-            self.add_trouble(TroubleId::BackupDamaged.with(text).advising([repair]));
+            self.add_trouble(TroubleId::BackupDamaged.with(text));
         }
         if damage_at == 0 && !config.repositories().is_empty() {
             self.notes
@@ -146,7 +149,7 @@ impl ClusterStatus {
                 && record.trial == TrialOutcome::Passed
                 && record.trial_passed_at != record.trial_at
             {
-                self.notes.push(format!(
+                self.notes.push(text!(
                     "the last trial restore of {name} was partial, since its backup exceeds `verify_budget`"
                 ));
             }
@@ -154,33 +157,23 @@ impl ClusterStatus {
                 continue;
             };
             if last.overdue {
-                let mut advice = Vec::new();
-                let text = last.overdue_text(name, now, &mut advice);
-                troubles.push((
-                    name.clone(),
-                    TroubleId::BackupOverdue.with(text).advising(advice),
-                ));
+                let text = last.overdue_text(name, now);
+                troubles.push((name.clone(), TroubleId::BackupOverdue.with(text)));
             } else if last.is_failing() {
-                let run = ActionId::BackUp.offer(name, &mut self.advice);
-                self.notes.push(format!(
+                let run = advice!("hearth backup run {name}");
+                self.notes.push(text!(
                     "the last backup of {name} has failed: {run} shows why"
                 ));
             }
             if last.unpassed_trial() == Some(TrialId::Failed) {
-                let retry = ActionId::TryRestore.offer(name, &mut self.advice);
-                let text = format!(
+                let retry = advice!("hearth backup try {name}");
+                let text = text!(
                     "the trial restore of its backup has failed: {retry} shows why, and tries again"
                 );
                 // A guest that gives no sign of having booted can never pass, and must not stay a trouble for that.
                 match policy.is_some_and(|it| it.trial.interval.is_some()) {
-                    true => {
-                        let retry = Advice::new(ActionId::TryRestore, Some(name));
-                        troubles.push((
-                            name.clone(),
-                            TroubleId::TrialFailed.with(text).advising([retry]),
-                        ))
-                    }
-                    false => self.notes.push(format!("guest {name}: {text}")),
+                    true => troubles.push((name.clone(), TroubleId::TrialFailed.with(text))),
+                    false => self.notes.push(text!("guest {name}: {text}")),
                 }
             }
             last.time = last.time.filter(|it| *it > damage_at);
@@ -189,7 +182,7 @@ impl ClusterStatus {
         let backups = || self.guests.iter().flat_map(|it| &it.last_backup);
         if damage_at == 0 && backups().any(|it| it.overdue) && backups().all(|it| it.time.is_none())
         {
-            self.notes.push(RESTORE_FIRST.into());
+            self.notes.push(Text::from(&RESTORE_FIRST));
         }
         for (guest, trouble) in troubles {
             self.add_guest_trouble(&guest, trouble);
@@ -231,10 +224,7 @@ mod tests {
         ] {
             let last = last(Some("03:00"), succeeded_at, failed_at).unwrap();
             assert!(
-                last.overdue
-                    && last
-                        .overdue_text("db", NOW.into(), &mut Vec::new())
-                        .contains(expected),
+                last.overdue && last.overdue_text("db", NOW.into()).contains(expected),
                 "{expected}"
             );
         }

@@ -73,12 +73,11 @@ impl ClusterStatus {
             services: ServiceStatus::all(view, reports),
             groups: GroupStatus::all(sources),
         };
-        let mut advice = Vec::new();
-        for trouble in troubles(&status, view, &mut advice) {
+        for trouble in troubles(&status, view) {
             status.add_trouble(trouble);
         }
-        status.notes = notes(&status, &mut advice);
-        status.advice = advice;
+        status.notes = notes(&status);
+        status.list_advice_of_notes();
         status.notes.extend(unsteady_notes(view));
         status.notes.extend(outage_note(view));
         status

@@ -31,8 +31,8 @@ use crate::operations::single_copy;
 use crate::operations::snapshots::gaps;
 use crate::operations::templates;
 use crate::operations::volumes::disks::hosts;
-use crate::operations::volumes::{figures, reclaimable};
-use crate::{Client, ClusterView, Result};
+use crate::operations::volumes::{figures, grow, reclaimable};
+use crate::{Client, ClusterView, Result, Text};
 
 /// What only the boards themselves know: load, alerts, temperature, damage, disk space and more.
 ///
@@ -66,7 +66,7 @@ pub struct StatusDetails {
     /// What the inits of container guests have reported, by name for the same reason, and in which epoch.
     conditions: BTreeMap<String, (Epoch, Conditions)>,
     /// Notes on snapshots, templates, containers' inits and a key rotation.
-    notes: Vec<String>,
+    notes: Vec<Text>,
 }
 
 impl StatusDetails {
@@ -168,6 +168,7 @@ impl StatusDetails {
             if self.alerts.iter().any(is_lost) {
                 continue;
             }
+            self.notes.extend(grow::waiting_notes(view, disk));
             let is_tight =
                 |it: &(_, BoardStorage)| it.0 == *board && (it.1.nearly_full || it.1.is_full());
             match self.storage.iter().any(is_tight) {
@@ -231,6 +232,7 @@ impl StatusDetails {
             row.agent_addresses = claimed.cloned().unwrap_or_default();
         }
         status.notes.extend_from_slice(&self.notes);
+        status.list_advice_of_notes();
         status
     }
 }
@@ -267,10 +269,10 @@ fn ask_storage(client: &mut Client, view: &ClusterView) -> Result<Vec<(BoardId, 
 }
 
 /// Says how far a key rotation is, if one is in progress.
-pub(super) fn key_rotation_note(client: &Client) -> Result<Option<String>> {
+pub(super) fn key_rotation_note(client: &Client) -> Result<Option<Text>> {
     let note = |silent: Vec<String>| match silent.is_empty() {
-        true => "all boards have the new key: `hearth key done` removes the old one".into(),
-        false => format!(
+        true => text!("all boards have the new key: `hearth key done` removes the old one"),
+        false => text!(
             "{}: no answer under the new key. `hearth upgrade` repacks and restarts boards, one at a time",
             silent.join(", ")
         ),

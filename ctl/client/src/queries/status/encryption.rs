@@ -5,10 +5,10 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::wire::note::Note;
 
 use super::types::ClusterStatus;
-use crate::ClusterView;
 use crate::base::ids::{EncryptionId, TroubleId};
 use crate::cluster::connection::BoardReport;
 use crate::cluster::words::missing_seed;
+use crate::{ClusterView, Text};
 
 const EVERYTHING: &str = "commands, consoles, the log, and guests' memory and disks";
 
@@ -56,16 +56,12 @@ impl ClusterStatus {
         self.in_the_clear = self.encryption_gaps(is_wanted);
         if is_wanted {
             for text in self.in_the_clear.clone() {
-                self.add_trouble(
-                    TroubleId::Unencrypted
-                        .with(text)
-                        .advising([crate::Advice::new(crate::ActionId::Upgrade, None)]),
-                );
+                self.add_trouble(TroubleId::Unencrypted.with(text));
             }
         }
     }
 
-    fn encryption_gaps(&self, is_wanted: bool) -> Vec<String> {
+    fn encryption_gaps(&self, is_wanted: bool) -> Vec<Text> {
         let boards_with = |support| {
             let boards = self.boards.iter().filter(|it| it.encryption == support);
             // A witness has no streams.
@@ -74,14 +70,14 @@ impl ClusterStatus {
             (!names.is_empty()).then(|| names.join(", "))
         };
         let without_entropy = boards_with(EncryptionId::LacksEntropy).map(|names| match is_wanted {
-            true => missing_seed(&names),
-            false => format!(
+            true => missing_seed(&names).into(),
+            false => text!(
                 "{names}: a board without a source of random numbers cannot encrypt, so {EVERYTHING} travel to and \
                  from it in the clear. Give it a random seed in its device tree (/chosen, rng-seed)"
             ),
         });
         let streams = boards_with(EncryptionId::Messages).map(|names| match is_wanted {
-            true => format!(
+            true => text!(
                 "{names}: packed without encryption, so guests' memory and disks can cross the network in the \
                  clear (`hearth upgrade` repacks them)"
             ),

@@ -6,7 +6,7 @@ use super::{Quorum, quorum};
 use crate::cluster::words::{listed, names_are};
 use crate::operations::boards::quorum::blocked_return;
 use crate::plan::executor::refusal;
-use crate::{ClusterView, Code, Result};
+use crate::{ClusterView, Code, Result, Text};
 
 /// Refuses a view without a leader. After a power cut, boards show an earlier cluster state until a leader tells them
 /// what is committed, so a request may only seem to have nothing to do.
@@ -18,9 +18,9 @@ pub(crate) fn require_leader(view: &ClusterView) -> Result<()> {
 }
 
 /// Explains why there is no leader, and which voters must return.
-pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
+pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> Text {
     if let Some(blocked) = blocked_return(view) {
-        return format!("there is no leader: {blocked}");
+        return text!("there is no leader: {blocked}");
     }
     let Quorum {
         voters,
@@ -42,7 +42,7 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
             (all, lacking) if lacking >= all => "they return".into(),
             (_, lacking) => format!("{lacking} of them return"),
         };
-        return format!(
+        return text!(
             "no quorum: {} offline. Guests are paused until {who}",
             names_are(&absent)
         );
@@ -52,12 +52,12 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
             .is_some_and(|it| (it.status.era, it.status.memory) == (view.era, memory))
     });
     if remember.count() < *needed {
-        return format!(
+        return text!(
             "there is no leader: too few of the online voters still have the cluster state. Bring {missing} back, or \
              see `hearth reform --help` if that is impossible"
         );
     }
-    format!(
+    text!(
         "there is no leader: {present} of {voters} voters are online, which is enough if they can reach each other. \
          After a restart they wait {} s for {missing}, or longer if they know that a newer cluster state is there. If \
          that is lost for good, see `hearth reform --help`",
@@ -84,7 +84,7 @@ mod tests {
     }
 
     /// What `status` says first when alpha has this note. `why` has to say the same.
-    fn reported(unheard: &[BoardId], newer: &[BoardId]) -> String {
+    fn reported(unheard: &[BoardId], newer: &[BoardId]) -> Text {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         scene.0.leader = None;
@@ -93,7 +93,10 @@ mod tests {
         alpha.notes.push(Note::ReturnBlocked { unheard, newer });
         let trouble = ClusterStatus::of("home", &scene.0).troubles.remove(0);
         let why = why::explain(&scene.0, WEB).unwrap().sentences();
-        assert!(why.contains(&blocked_return(&scene.0).unwrap()), "{why}");
+        assert!(
+            why.contains(blocked_return(&scene.0).unwrap().as_str()),
+            "{why}"
+        );
         trouble
     }
 

@@ -48,6 +48,7 @@ pub fn query(client: &mut Client) -> Result<ClusterStatus> {
 pub fn query_with_key_rotation(client: &mut Client) -> Result<ClusterStatus> {
     let mut status = query(client)?;
     status.notes.extend(details::key_rotation_note(client)?);
+    status.list_advice_of_notes();
     Ok(status)
 }
 

@@ -45,7 +45,7 @@ impl ClusterStatus {
                         .with(alert.to_string())
                         .of(SubjectId::Board, &alert.board),
                 ),
-                false => self.notes.push(alert.to_string()),
+                false => self.notes.push(alert.to_string().into()),
             }
             if let Some(row) = self.board_mut(&alert.board) {
                 row.alerts.push(alert.clone());
@@ -75,17 +75,14 @@ impl ClusterStatus {
                 continue;
             };
             (row.symptom_id, row.symptom) = (Some(symptom), Some(symptom.fact().into()));
-            let (name, mut advice) = (row.name.clone(), Vec::new());
-            let text = symptom.explain(&name, row.container, &mut advice);
+            let name = row.name.clone();
+            let text = symptom.explain(&name, row.container);
             if symptom.is_certain() {
                 row.trouble_id.get_or_insert(TroubleId::GuestDead);
                 row.trouble.get_or_insert_with(|| symptom.fact().into());
-                self.add_guest_trouble(&name, TroubleId::GuestDead.with(text).advising(advice));
+                self.add_guest_trouble(&name, TroubleId::GuestDead.with(text));
             } else {
-                for advice in advice {
-                    advice.offer(&mut self.advice);
-                }
-                self.notes.push(format!("guest {name}: {text}"));
+                self.notes.push(text!("guest {name}: {text}"));
             }
         }
     }
@@ -104,7 +101,7 @@ impl ClusterStatus {
             conditions
                 .notes
                 .iter()
-                .map(|it| format!("guest {guest}: {it}")),
+                .map(|it| text!("guest {guest}: {it}")),
         );
     }
 
@@ -118,7 +115,7 @@ impl ClusterStatus {
             board.slowed_earlier_by_ids =
                 Throttle::from_bits(health.slowed_earlier & !health.slowed);
         }
-        self.notes.push(format!("{name}: {health}"));
+        self.notes.push(text!("{name}: {health}"));
     }
 
     /// Adds the state of the boards' disks. Only a guest that waits for space makes the cluster not well.
@@ -149,7 +146,7 @@ impl ClusterStatus {
                 self.add_trouble(trouble.of(SubjectId::Board, &name));
             }
             if damage.repaired > 0 {
-                self.notes.push(format!(
+                self.notes.push(text!(
                     "{name} has repaired damage on its disk since it booted ({} in all; `hearth events` lists it): \
                      replace the disk if it happens again",
                     damage.repaired

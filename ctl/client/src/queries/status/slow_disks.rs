@@ -132,12 +132,12 @@ impl ClusterStatus {
             };
             io.slow = matches!(finding, Finding::Slow(_));
             self.notes.push(match finding {
-                Finding::Slow(figures) => format!(
+                Finding::Slow(figures) => text!(
                     "the disk of {name} is much slower than its peers: {figures}. Guests with a copy there wait for \
                      it, so replace it. Until then, `hearth drain {name}` and `hearth volume move GUEST --from {name}` \
                      take a guest off it"
                 ),
-                Finding::CardBesideSsds(figures) => format!(
+                Finding::CardBesideSsds(figures) => text!(
                     "{name} has an SD card beside faster disks: {figures}. Guests with a copy there run at its pace. \
                      To change that, attach an SSD and see `hearth board use-disk --help`"
                 ),

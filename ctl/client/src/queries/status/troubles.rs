@@ -13,7 +13,7 @@ use crate::cluster::words;
 use crate::operations::guests::checks;
 use crate::operations::power;
 use crate::operations::replicas::only_copy_note;
-use crate::{ActionId, Advice, ClusterView};
+use crate::{ClusterView, Text};
 
 /// A smaller difference between two clocks is not worth a note.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
@@ -21,11 +21,7 @@ const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 const OUTAGE_NOTE_S: u32 = 24 * 60 * 60;
 
 /// What is wrong with a cluster, the gravest first.
-pub(super) fn troubles(
-    status: &ClusterStatus,
-    view: &ClusterView,
-    advice: &mut Vec<Advice>,
-) -> Vec<Trouble> {
+pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Trouble> {
     let shutdown = power::status_line(view).map(|it| TroubleId::ShuttingDown.with(it));
     let mut troubles = Vec::from_iter(shutdown);
     let Quorum {
@@ -37,25 +33,25 @@ pub(super) fn troubles(
     if !status.founded {
         let missing = voters.saturating_sub(present);
         troubles.push(TroubleId::NotFounded.with(match missing {
-            0 => "the cluster is not founded yet: all voters are online, and it is forming".to_string(),
-            _ => format!("the cluster is not founded yet: it needs every voter, and has {present} of {voters}"),
+            0 => "the cluster is not founded yet: all voters are online, and it is forming".into(),
+            _ => text!("the cluster is not founded yet: it needs every voter, and has {present} of {voters}"),
         }));
     } else if status.leader.is_none() {
         troubles.push(TroubleId::NoLeader.with(no_leader(view, &status.quorum)));
     } else if voters == 1 && status.boards.len() > 1 {
         let voter = view.state.membership.iter().next();
         let voter = voter.map(|it| view.board_name(it.1)).unwrap_or_default();
-        troubles.push(TroubleId::QuorumAtRisk.with(format!(
+        troubles.push(TroubleId::QuorumAtRisk.with(text!(
             "{voter} is the only voter: if it is lost, all guests are paused. Add a third board (`hearth board add \
              NAME`) or a witness (`hearth witness --help`)"
         )));
     } else if !survives_one_more_loss && voters > 1 {
-        troubles.push(TroubleId::QuorumAtRisk.with(format!(
+        troubles.push(TroubleId::QuorumAtRisk.with(text!(
             "{present} of {voters} voters are online: if one more is lost, all guests are paused"
         )));
     }
     for ((id, _), board) in view.state.boards().zip(&status.boards) {
-        troubles.extend(board_troubles(board, status, view.grace_left_s(id), advice));
+        troubles.extend(board_troubles(board, status, view.grace_left_s(id)));
     }
     if let Some(leader) = view
         .leader
@@ -66,26 +62,18 @@ pub(super) fn troubles(
             .find(|it| it.1.incarnation.0 == 0 && !it.1.witness)
     {
         let (leader, name) = (view.board_name(leader), &waiting.name);
-        troubles.push(TroubleId::BoardJoining.with(format!(
+        troubles.push(TroubleId::BoardJoining.with(text!(
             "{name} cannot join while {leader} has a boot package for a single board. `hearth board add {name}` \
              replaces that"
-        )).of(SubjectId::Board, name).advising([Advice::new(ActionId::AddBoard, Some(name))]));
+        )).of(SubjectId::Board, name));
     }
     let faults = status.links.faults.iter();
     troubles.extend(faults.map(|it| TroubleId::LinkFault.with(it)));
     let mismatches = package_mismatches(view).into_iter();
-    troubles.extend(mismatches.map(|it| {
-        TroubleId::PackageMismatch
-            .with(it)
-            .advising([Advice::new(ActionId::Upgrade, None)])
-    }));
+    troubles.extend(mismatches.map(|it| TroubleId::PackageMismatch.with(it)));
     if status.disarmed {
-        let arm = Advice::new(ActionId::Arm, None);
-        let text = format!(
-            "failover is off everywhere: {} turns it on",
-            arm.clone().offer(advice)
-        );
-        troubles.push(TroubleId::Disarmed.with(text).advising([arm]));
+        let text = text!("failover is off everywhere: `hearth arm` turns it on");
+        troubles.push(TroubleId::Disarmed.with(text));
     }
     troubles.extend(status.services.iter().filter_map(|it| {
         Some(
@@ -102,9 +90,9 @@ pub(super) fn troubles(
         )
     }));
     for guest in &status.guests {
-        let mut add = |id: TroubleId, text: &str| {
+        let mut add = |id: TroubleId, text: &Text| {
             troubles.push(
-                id.with(format!("guest {}: {text}", guest.name))
+                id.with(text!("guest {}: {text}", guest.name))
                     .of(SubjectId::Guest, &guest.name),
             );
         };
@@ -126,16 +114,15 @@ pub(super) fn troubles(
 
 /// Lists what is worth knowing, but not wrong. A lack of spare capacity is among it, since a guest may be pinned to its
 /// board on purpose.
-pub(super) fn notes(status: &ClusterStatus, advice: &mut Vec<Advice>) -> Vec<String> {
+pub(super) fn notes(status: &ClusterStatus) -> Vec<Text> {
     let drained = status.boards.iter().filter(|board| board.drained);
     let drained = drained.map(|board| {
         let name = &board.name;
-        let undrain = ActionId::Undrain.offer(name, advice);
-        format!("{name} is drained, and takes no guests until {undrain}")
+        text!("{name} is drained, and takes no guests until `hearth undrain {name}`")
     });
     let spare = status.no_spare_for.iter();
     let spare =
-        spare.map(|board| format!("if {board} is lost, no other board can run all of its guests"));
+        spare.map(|board| text!("if {board} is lost, no other board can run all of its guests"));
     let services = status.services.iter().filter_map(|it| it.note());
     let groups = status.groups.iter().filter_map(|it| it.note());
     let forced = status.guests.iter().filter_map(|guest| {
@@ -153,9 +140,9 @@ pub(super) fn notes(status: &ClusterStatus, advice: &mut Vec<Advice>) -> Vec<Str
 }
 
 /// A note for each board that keeps dropping out.
-pub(super) fn unsteady_notes(view: &ClusterView) -> impl Iterator<Item = String> {
+pub(super) fn unsteady_notes(view: &ClusterView) -> impl Iterator<Item = Text> {
     view.unsteady_boards().iter().map(|board| {
-        format!(
+        text!(
             "{} keeps dropping out, so it gets no guests or copies until it has been steady for {}, unless nothing \
              else fits. Check its cable and its power supply",
             view.board_name(board),
@@ -165,7 +152,7 @@ pub(super) fn unsteady_notes(view: &ClusterView) -> impl Iterator<Item = String>
 }
 
 /// A note on the latest outage, with all the boards that it has affected.
-pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
+pub(super) fn outage_note(view: &ClusterView) -> Option<Text> {
     let recent = view.last_outages().filter(|it| it.ago_s < OUTAGE_NOTE_S);
     let latest = recent.min_by_key(|it| it.ago_s)?;
     let began_ago_s = latest.ago_s.saturating_add(latest.length_s);
@@ -175,7 +162,7 @@ pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
     let lengths = outages.iter().map(|it| it.length_s);
     let mut range = vec![duration(lengths.clone().min()?), duration(lengths.max()?)];
     range.dedup();
-    Some(format!(
+    Some(text!(
         "{} had no quorum for {}, {} ago. Guests cannot run without a quorum",
         words::listed(&boards, "and"),
         range.join(" to "),
@@ -184,7 +171,7 @@ pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
 }
 
 /// A note if the time with which the cluster dates its events is missing or wrong.
-pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
+pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<Text> {
     let ClusterTime { source, ahead_ms } = status.clock?;
     let Some(source) = source else {
         return Some(
@@ -194,7 +181,7 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
     if ahead_ms.unsigned_abs() > MAX_CLOCK_SKEW_MS {
         let by = rough_duration(ahead_ms.unsigned_abs());
         let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        return Some(format!(
+        return Some(text!(
             "the cluster's clock is {by} {way} this machine's, and was set by {}",
             words::time_source(source)
         ));
@@ -207,7 +194,7 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
         .map_or(0, |mark| mark.at);
     let ahead = newest.saturating_sub(view.unix_ms);
     (ahead > MAX_CLOCK_SKEW_MS).then(|| {
-        format!(
+        text!(
             "earlier events were dated by a clock that was {} ahead. New events get that timestamp until real time \
              catches up",
             rough_duration(ahead)
@@ -219,55 +206,51 @@ fn board_troubles(
     board: &BoardStatus,
     status: &ClusterStatus,
     grace_left_s: Option<u32>,
-    advice: &mut Vec<Advice>,
 ) -> Vec<Trouble> {
     let name = &board.name;
     let mut troubles = Vec::new();
-    let mut add = |id: TroubleId, text: String, action: Option<ActionId>| {
-        let advice = action.map(|it| Advice::new(it, Some(name)));
-        troubles.push(id.with(text).of(SubjectId::Board, name).advising(advice));
-    };
+    let mut add =
+        |id: TroubleId, text: Text| troubles.push(id.with(text).of(SubjectId::Board, name));
     let gone = board.life.is_none() && !board.answers;
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
-        let drain = ActionId::Drain.offer(name, advice);
-        let text = format!(
+        let text = text!(
             "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). If it \
-             is dead, {drain} ends that wait"
+             is dead, `hearth drain {name}` ends that wait"
         );
-        add(TroubleId::BoardSilent, text, Some(ActionId::Drain));
+        add(TroubleId::BoardSilent, text);
     } else if gone {
         let role = if board.witness { "witness" } else { "board" };
-        let text = format!(
+        let text = text!(
             "{role} {name} is offline. Check its power and network, and that it was packed with this cluster's key"
         );
-        add(TroubleId::BoardSilent, text, None);
+        add(TroubleId::BoardSilent, text);
     } else if board.rebooted {
-        let text = format!("{name} has rebooted and has not rejoined yet");
-        add(TroubleId::BoardJoining, text, None);
+        let text = text!("{name} has rebooted and has not rejoined yet");
+        add(TroubleId::BoardJoining, text);
     } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
-        let text = format!("{name} is online, but has not joined yet");
-        add(TroubleId::BoardJoining, text, None);
+        let text = text!("{name} is online, but has not joined yet");
+        add(TroubleId::BoardJoining, text);
     }
     if board.leaseless_ms > 0 && !board.witness && status.founded {
         let effect = match board.guests.is_empty() {
             true => "it cannot run guests",
             false => "its guests are paused",
         };
-        let text = format!("{name} has no lease, because it cannot reach a quorum: {effect}");
-        add(TroubleId::NoLease, text, None);
+        let text = text!("{name} has no lease, because it cannot reach a quorum: {effect}");
+        add(TroubleId::NoLease, text);
     }
     if board.disarmed {
-        let arm = ActionId::Arm.offer(name, advice);
-        let text =
-            format!("{name} is disarmed: its guests will not fail over. {arm} turns failover on");
-        add(TroubleId::Disarmed, text, Some(ActionId::Arm));
+        let text = text!(
+            "{name} is disarmed: its guests will not fail over. `hearth arm {name}` turns failover on"
+        );
+        add(TroubleId::Disarmed, text);
     }
     troubles
 }
 
 /// Names the boards that were packed from a different configuration than others. A common but outdated one is fine,
 /// since many changes need no repacking.
-pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<String> {
+pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<Text> {
     let Some(reference) = view.report(view.source) else {
         return Vec::new();
     };
@@ -285,15 +268,15 @@ pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<String> {
         return Vec::new();
     }
     if newest.is_some() {
-        return vec![format!(
+        return vec![text!(
             "{}: still packed from an older configuration than others. Run `hearth upgrade`: changes to the voters and \
              to `failover_timeout` take effect once all boards are repacked",
             differ.join(", ")
         )];
     }
     let source = view.board_name(view.source);
-    let describe = |name| {
-        format!(
+    let describe = |name: String| {
+        text!(
             "{name} was packed from another configuration than {source}. `hearth upgrade` repacks both from this one"
         )
     };

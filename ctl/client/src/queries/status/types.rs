@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::LastBackup;
 use super::{Links, Quorum};
-use crate::Advice;
 use crate::base::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
 };
@@ -27,6 +26,7 @@ use crate::operations::policy::Policy;
 use crate::operations::protection::ProtectionStatus;
 use crate::operations::replicas::{ReplicaSetStatus, ResyncStatus};
 use crate::operations::services::ServiceStatus;
+use crate::{Advice, Text};
 
 /// The status of a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -44,7 +44,7 @@ pub struct ClusterStatus {
     /// Whether nothing is wrong.
     pub well: bool,
     /// What is wrong, the gravest first.
-    pub troubles: Vec<String>,
+    pub troubles: Vec<Text>,
     /// The kind of each of the `troubles`, in the same order.
     #[serde(default)]
     pub trouble_ids: Vec<TroubleId>,
@@ -52,14 +52,14 @@ pub struct ClusterStatus {
     #[serde(default)]
     pub trouble_details: Vec<Trouble>,
     /// What is worth knowing, but not wrong.
-    pub notes: Vec<String>,
-    /// The remedies in `troubles` and `notes` that one command carries out.
+    pub notes: Vec<Text>,
+    /// The commands that `troubles` and `notes` advise.
     #[serde(default)]
     pub advice: Vec<Advice>,
     /// What crosses the network unencrypted, and because of which boards. These are troubles unless the configuration
     /// has `encrypt = false`.
     #[serde(default)]
-    pub in_the_clear: Vec<String>,
+    pub in_the_clear: Vec<Text>,
     /// Whether the cluster has formed, which at first takes all voters.
     pub founded: bool,
     /// The leader, if there is one.
@@ -96,15 +96,18 @@ impl ClusterStatus {
         self.well = false;
         self.trouble_ids.push(trouble.id);
         self.troubles.push(trouble.text.clone());
+        Advice::merge(&mut self.advice, trouble.text.advice());
         self.trouble_details.push(trouble.or_explained());
+    }
+
+    /// Lists the advice of the notes, once all have been added.
+    pub(super) fn list_advice_of_notes(&mut self) {
+        Advice::merge(&mut self.advice, self.notes.iter().flat_map(Text::advice));
     }
 
     /// Records a guest's trouble. Its sentence begins with the guest's name.
     pub(super) fn add_guest_trouble(&mut self, guest: &str, mut trouble: Trouble) {
-        for advice in &trouble.advice {
-            advice.clone().offer(&mut self.advice);
-        }
-        trouble.text = format!("guest {guest}: {}", trouble.text);
+        trouble.text = text!("guest {guest}: {}", trouble.text);
         self.add_trouble(trouble.of(SubjectId::Guest, guest));
     }
 
@@ -120,7 +123,7 @@ impl ClusterStatus {
 
     /// The troubles of services and groups that are worth waiting for, because they do not come from guests that are
     /// stopped on purpose.
-    pub fn unready_services(&self) -> Vec<String> {
+    pub fn unready_services(&self) -> Vec<Text> {
         let services = self
             .services
             .iter()
@@ -279,13 +282,13 @@ pub struct GuestStatus {
     /// The time that its vCPUs wait for a core, summed up, in percent.
     pub cpu_waited_percent: Option<f64>,
     /// What is wrong with it.
-    pub trouble: Option<String>,
+    pub trouble: Option<Text>,
     /// The identifier of `trouble`.
     pub trouble_id: Option<TroubleId>,
     /// For how many seconds it has run without a sign of life, if that is too long.
     pub silent_s: Option<u32>,
     /// Why it is dead or seems so, although it runs.
-    pub symptom: Option<String>,
+    pub symptom: Option<Text>,
     /// The identifier of `symptom`.
     pub symptom_id: Option<SymptomId>,
     /// The state of the guest's replicated volumes.
@@ -350,33 +353,33 @@ impl GuestStatus {
     }
 
     /// Summarises its troubles, migrations and special settings in one line.
-    pub fn note(&self) -> String {
-        let why = format!("`hearth why {}`", self.name);
+    pub fn note(&self) -> Text {
+        let why = text!("`hearth why {}`", self.name);
         let mut all = Vec::from_iter(self.trouble.clone());
-        all.extend(self.volumes_renewing.iter().map(ResyncStatus::to_string));
+        all.extend(self.volumes_renewing.iter().map(|it| it.to_string().into()));
         if self.symptom != self.trouble {
             all.extend(self.symptom.clone());
         }
         let silent = self.silent_s;
-        all.extend(silent.map(|it| format!("has run for {it} s without a sign of life: {why}")));
+        all.extend(silent.map(|it| text!("has run for {it} s without a sign of life: {why}")));
         let full = self.full_disks.iter();
-        all.extend(full.map(|disk| format!("{}: {why}", disk.trouble())));
-        let moves = self.moves_to.iter().map(|to| format!("migrating to {to}"));
+        all.extend(full.map(|disk| text!("{}: {why}", disk.trouble())));
+        let moves = self.moves_to.iter().map(|to| text!("migrating to {to}"));
         all.extend(moves.map(|it| progress::with_progress(it, &self.move_progress)));
         let stays = self.stays_because.iter();
-        all.extend(stays.map(|why| format!("its last migration was aborted: {why}")));
+        all.extend(stays.map(|why| text!("its last migration was aborted: {why}")));
         if self.changes_at_next_start {
             all.push("has changes that take effect at its next start".into());
         }
         all.extend(self.share());
-        all.join("; ")
+        Text::join(&all, "; ")
     }
 
     /// Describes its cap and weight, unless they are the defaults.
-    fn share(&self) -> impl Iterator<Item = String> {
-        let cap = (self.cpu_cap > 0).then(|| format!("at most {} % of a core", self.cpu_cap));
+    fn share(&self) -> impl Iterator<Item = Text> {
+        let cap = (self.cpu_cap > 0).then(|| text!("at most {} % of a core", self.cpu_cap));
         let weight = self.weight;
-        let weight = (weight != Share::DEFAULT.weight).then(|| format!("weight {weight}"));
+        let weight = (weight != Share::DEFAULT.weight).then(|| text!("weight {weight}"));
         cap.into_iter().chain(weight)
     }
 }

@@ -11,7 +11,7 @@ use super::groups;
 use super::step::{Change, Step};
 use crate::cluster::standalone::find_guest;
 use crate::operations::volumes::provision::ChosenBoards;
-use crate::{ClusterView, Code, Result};
+use crate::{ClusterView, Code, Result, Text};
 
 /// Refuses changes that would leave a guest without a board. One that is restarted now must fit beside the others; for
 /// any other it is enough that it would fit an empty board.
@@ -146,17 +146,17 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
             let boards = state.boards().filter(|it| !it.1.witness);
             let why = boards.map(|(board, _)| {
                 let verdict = verdict(state, id, board);
-                format!("\n  {}", view.verdict_text(board, &verdict))
+                text!("\n  {}", view.verdict_text(board, &verdict))
             });
             let is_out = |board| verdict(state, id, board) == Verdict::Out;
             let first = match state.boards().any(|it| !it.1.witness && is_out(it.0)) {
                 true => "Bring the absent boards back, give",
                 false => "Give",
             };
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "no board could run guest {name} as it is configured. Nothing was changed. {first} it less memory or \
                  smaller images, stop other guests, or first run `hearth board add`:{}",
-                why.collect::<String>()
+                why.collect::<Text>()
             )));
         }
     }
@@ -170,7 +170,7 @@ mod tests {
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
     /// The refusal, if any, to give `web` a new kernel of `mib` MiB.
-    fn refusal(now: &mut Scene, mib: u64, restart: bool) -> Option<String> {
+    fn refusal(now: &mut Scene, mib: u64, restart: bool) -> Option<Text> {
         let mut goal = Scene::new();
         let held = BoardSet(0b111);
         let (digest, size) = ([7; 32], mib << 20);

@@ -50,7 +50,7 @@ pub fn check_data(view: &ClusterView, wanted: &FullClusterState, found: &[Change
         let holder = id.and_then(|it| pinned_by_volume(wanted, it));
         // Until the guest restarts, the copy that it keeps could fall behind.
         if holder.is_some() && view.is_owned(*guest) {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "guest {name} runs, and is to keep one copy of its volumes: run `hearth \
                  volume copies {} 1` first, or `hearth guest stop {name} --wait`. Nothing was \
                  changed",
@@ -59,7 +59,7 @@ pub fn check_data(view: &ClusterView, wanted: &FullClusterState, found: &[Change
         }
         if let Some(holder) = holder.filter(|it| replicas::lacks_data(view, *guest, *it)) {
             let holder = view.board_name(holder);
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "guest {name} is to have its volumes on {holder} only, which is not known to have all of its data: \
                  `hearth why {name}` names a `board` that has. Nothing was changed"
             )));
@@ -95,18 +95,18 @@ pub fn check_volumes(view: &ClusterView, found: &[Change], absent: &[Absent]) ->
     };
     let (guest, volume) = (&absent.guest, &absent.name);
     let why = match absent.silent.is_empty() {
-        true => format!(
+        true => text!(
             "no board has: `hearth volume create {volume} --size SIZE --board BOARD`, say, \
              makes it on its board, or on both"
         ),
-        false => format!(
+        false => text!(
             "is not there: {} does not answer, or has no disk with volumes",
             board_names(view, absent.silent)
         ),
     };
     Err(refusal(
         Code::NotFound,
-        format!("guest {guest} is to have a volume {volume}, which {why}"),
+        text!("guest {guest} is to have a volume {volume}, which {why}"),
     ))
 }
 
@@ -138,30 +138,30 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
                     .iter()
                     .any(|it| can_take_copy(view, volume.guest, it));
             let advice = match volume.kind {
-                VolumeKind::Replicated if !has_spare && copies.len() > 2 => format!(
+                VolumeKind::Replicated if !has_spare && copies.len() > 2 => text!(
                     "`hearth drain {name} --wait` and `hearth volume copies {} 2 --from {name}` give up that copy",
                     volume.name
                 ),
-                VolumeKind::Replicated if !has_spare => format!(
+                VolumeKind::Replicated if !has_spare => text!(
                     "`hearth drain {name} --wait` and `hearth volume copies {} 1` give up that copy",
                     volume.name
                 ),
                 VolumeKind::Replicated => {
-                    format!("`hearth volume move {guest} --from {name}` moves that copy")
+                    text!("`hearth volume move {guest} --from {name}` moves that copy")
                 }
-                _ if !view.is_heard(board) => format!(
+                _ if !view.is_heard(board) => text!(
                     "`hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give it up; to keep it, \
                      bring {name} back and run `hearth migrate {guest}`"
                 ),
-                _ => format!(
+                _ => text!(
                     "`hearth migrate {guest}` takes it along, and `hearth guest delete {guest}` gives it up"
                 ),
             };
-            let mut why = format!(
+            let mut why = text!(
                 "{name} still has the volume {} of guest {guest}. With {name} in the configuration, {advice}",
                 volume.name
             );
-            why.extend(view.arm_advice(board).map(|it| format!(". {it}")));
+            why.extend(view.arm_advice(board).map(|it| text!(". {it}")));
             return Err(refusal(Code::Conflict, why));
         }
     }
@@ -172,7 +172,7 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
 pub(crate) fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {
     let allowed = view.state.guest(guest).map(|it| it.settings.allowed);
     let disk = view.report(board).and_then(|it| it.disk());
-    view.state.tenure(board).0 != 0
+    view.is_member(board)
         && allowed.is_some_and(|it| it.is_empty() || it.has(board))
         // A board that has only missed a query must not cost the guest a copy.
 && disk.map_or(!view.answers(board), |it| it.has_pool)

@@ -10,7 +10,7 @@ use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::{is_durable, is_held};
 use crate::operations::load::load_configuration;
 use crate::workflows::create::images::upload_again;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Phrase, Result, Text};
 
 /// The images that the cluster state needs, that no board holds, and that this machine has.
 fn replacements(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<FoundImage> {
@@ -51,14 +51,18 @@ pub fn upload_lost(client: &mut Client) -> Result<()> {
 }
 
 /// What to do about images that have been uploaded since `before` and are in no package or pool, if there are any.
-pub fn unpackaged(before: &FullClusterState, now: &ClusterView) -> Option<String> {
-    const ADVICE: &str = "the uploaded images are only in the boards' memory: `hearth upgrade` makes \
-        them survive a power cut";
+pub fn unpackaged(before: &FullClusterState, now: &ClusterView) -> Option<Text> {
+    static ADVICE: Phrase = Phrase::new(|| {
+        text!(
+            "the uploaded images are only in the boards' memory: `hearth upgrade` makes \
+        them survive a power cut"
+        )
+    });
     let is_uploaded = |it: &Image| !it.holders().is_empty() && !is_held(before, &it.digest);
     let is_at_risk = |it: &Image| is_uploaded(it) && !is_durable(now, &it.digest);
     now.state
         .images
         .iter()
         .any(is_at_risk)
-        .then(|| ADVICE.into())
+        .then(|| Text::from(&ADVICE))
 }

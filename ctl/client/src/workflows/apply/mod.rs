@@ -114,14 +114,14 @@ pub(crate) fn plan_sparing(
         prepared.report.changes.push(PlannedChange {
             kind: ObjectKind::Guest,
             name: project.guest.clone(),
-            change: project.describe(),
+            change: project.describe().into(),
             at_next_start: false,
         });
     }
     if !prepared.report.changes.is_empty() {
         prepared.report.done = "nothing was changed".into();
     }
-    client.notes(losses.iter().map(Loss::to_string));
+    client.notes(losses.iter().map(|it| &it.text));
     Ok(ApplyPlan {
         request: request.clone(),
         configuration: prepared.digest(),
@@ -149,8 +149,8 @@ impl Plan for ApplyPlan {
     fn preview(&self) -> Preview {
         let changes = &self.report.changes;
         Preview {
-            steps: changes.iter().map(ToString::to_string).collect(),
-            destroys: self.destroys.iter().map(Loss::to_string).collect(),
+            steps: changes.iter().map(PlannedChange::text).collect(),
+            destroys: self.destroys.iter().map(|it| it.text.clone()).collect(),
         }
     }
 
@@ -176,13 +176,13 @@ impl<'a> Request for &'a ApplyPlan {
         }
         let planned = &self.report.changes;
         let is_planned = |change: &PlannedChange| {
-            prepared.is_upload(&change.change)
+            prepared.is_upload(change.change.as_str())
                 || planned.iter().any(|it| it.change == change.change)
         };
         let updates = Vec::from_iter(prepared.updates.iter().map(ImageUpdate::change));
         let mut changes = prepared.report.changes.iter().chain(&updates);
         if let Some(change) = changes.find(|it| !is_planned(it)) {
-            return Err(stale_plan(change));
+            return Err(stale_plan(change.text()));
         }
         Ok((prepared.effects(), prepared))
     }
@@ -195,7 +195,7 @@ impl<'a> Request for &'a ApplyPlan {
             let done = update.run(client, &self.destroys).map_err(|error| {
                 let name = &update.name;
                 error.map_message(|why| {
-                    format!("the configuration is applied up to the new image of {name}: {why}")
+                    text!("the configuration is applied up to the new image of {name}: {why}")
                 })
             })?;
             client.note(done);
@@ -214,7 +214,7 @@ impl<'a> Request for &'a ApplyPlan {
             let left =
                 configured::send(client, self.request.wait, &selection).map_err(|error| {
                     error.map_message(|why| {
-                        format!("the configuration is applied, except for a project: {why}")
+                        text!("the configuration is applied, except for a project: {why}")
                     })
                 })?;
             applied.next.extend(left);

@@ -30,7 +30,7 @@ pub fn require_applied(view: &ClusterView, plan: &pack::Plan, name: &str) -> Res
     };
     Err(refusal(
         Code::Conflict,
-        format!("group {name} {why}, and run `hearth apply`"),
+        text!("group {name} {why}, and run `hearth apply`"),
     ))
 }
 

@@ -26,7 +26,7 @@ use crate::plan::executor::{refusal, refuse_if_cancelled};
 use crate::workflows::create::begun::BegunVolumes;
 use crate::workflows::create::entry::rehearse_guest;
 use crate::workflows::create::images::upload_images;
-use crate::{Client, ClusterView, Code, Loss, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Loss, Result, Text, WithCode as _};
 
 const MANAGER: Manager = Manager::Kubernetes;
 /// The guest's slot in the state that its plan begins with.
@@ -57,11 +57,11 @@ impl GuestChanges {
         };
         if let Some(loss) = volumes.losses.first() {
             let why =
-                format!("this would destroy data, which only a command at the site may: {loss}");
+                text!("this would destroy data, which only a command at the site may: {loss}");
             return Err(refusal(Code::ConfirmationRequired, why));
         }
         if !volumes.absent.is_empty() && !volumes.notes.is_empty() {
-            return Err(refusal(Code::NotFound, volumes.notes.join("; ")));
+            return Err(refusal(Code::NotFound, Text::join(&volumes.notes, "; ")));
         }
         let mut changes = rehearsed(&view, &plan, &wanted, changes, true)?;
         check_capacity(&view, &wanted, &changes, &volumes.placements, true)?;
@@ -149,7 +149,10 @@ impl GuestChanges {
         changed.map_err(|error| {
             begun.remove_unused(client);
             error.map_message(|why| {
-                why.replace(RESUMABLE, "`hearth guest show` says what was changed")
+                why.replace(
+                    &RESUMABLE,
+                    text!("`hearth guest show` says what was changed"),
+                )
             })
         })
     }
@@ -266,7 +269,7 @@ fn further_volumes(
     }
     let mut found = survey(client, view, &configured, Scope::Listed, &[])?;
     if let Some(loss) = found.losses.first() {
-        let why = format!(
+        let why = text!(
             "the guest's copies are changing ({loss}): try again when `hearth status` says that all is well"
         );
         return Err(refusal(Code::Busy, why));
@@ -282,7 +285,7 @@ fn further_volumes(
             ),
             false => refusal(
                 Code::Unreachable,
-                format!(
+                text!(
                     "the volume {name} would be on {}, which does not answer or has no disk: see `hearth volume list`",
                     board_names(view, absent.silent)
                 ),

@@ -41,7 +41,7 @@ use crate::plan::loss::{Loss, LossKind};
 use crate::queries::status::encryption::has_other_setting;
 use crate::queries::status::leaderless::require_leader;
 use crate::workflows::{kept_config, managed};
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, Text, WithCode as _};
 
 /// Changes that have passed all checks against `view`.
 pub struct Prepared<'a> {
@@ -104,7 +104,7 @@ impl<'a> Prepared<'a> {
         plan.count(&mut lock)?;
         let (edition, applied) = (lock.edition, view.state.settings.edition);
         if edition < applied {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "this configuration is number {edition}, and number {applied} was applied \
                  already: get that one, with its cluster.lock, and change it (`hearth config pull`)"
             )));
@@ -123,7 +123,7 @@ impl<'a> Prepared<'a> {
         if replaced.is_none() {
             let encrypt = plan.settings.encrypt;
             if (view.state.boards()).any(|(board, _)| has_other_setting(&view, board, encrypt)) {
-                volumes.notes.push(format!(
+                volumes.notes.push(text!(
                     "`encrypt = {encrypt}` takes effect when the boards are repacked: `hearth upgrade`"
                 ));
             } else {
@@ -356,24 +356,24 @@ impl<'a> Prepared<'a> {
     }
 
     /// Describes the cluster once all changes are made.
-    fn summary(&self) -> String {
+    fn summary(&self) -> Text {
         let (changes, edition) = (&self.report.changes, self.report.edition);
         let except = match self.report.next.is_empty() {
             true => "",
             false => ", except:",
         };
         if changes.is_empty() {
-            format!("the cluster matches its configuration{except}")
+            text!("the cluster matches its configuration{except}")
         } else if let Some(board) = self.replaced {
-            format!("{} is replaced:", self.view.board_name(board))
+            text!("{} is replaced:", self.view.board_name(board))
         } else if changes.iter().any(|it| it.at_next_start) {
-            format!("configuration {edition} is applied, except for what waits for a start:")
+            text!("configuration {edition} is applied, except for what waits for a start:")
         } else if self.changes.iter().any(|it| it.step == Step::Pack) {
-            format!(
+            text!(
                 "configuration {edition} is applied, except for what waits for the boards' packages:"
             )
         } else {
-            format!("the cluster matches its configuration (number {edition}){except}")
+            text!("the cluster matches its configuration (number {edition}){except}")
         }
     }
 }
@@ -384,7 +384,7 @@ fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut 
         let group = groups::named(&view.state, &name);
         let rules = group.and_then(|it| view.state.member_rules(it.template));
         let cost = rules.map_or("", |_| ", and deletes their volumes");
-        volumes.notes.push(format!(
+        volumes.notes.push(text!(
             "group {name} has outdated members: `hearth apply --restart` \
              replaces them, one at a time{cost}"
         ));
@@ -421,7 +421,7 @@ fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>)
         Step::Revise { guest } => !allowed(guest).is_some_and(|it| it.has(board)),
         _ => true,
     });
-    let notes = unrelated.map(|it| format!("left to `hearth apply`: {}", it.text));
+    let notes = unrelated.map(|it| text!("left to `hearth apply`: {}", it.text));
     let mut volumes = Provision::default();
     volumes.notes.extend(notes);
     volumes

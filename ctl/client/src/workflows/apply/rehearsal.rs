@@ -197,7 +197,7 @@ impl Rehearsal<'_> {
             self.check_address(&Claim::members(name, range, nic.rules.vlan))?;
         }
         if group.is_none() && self.state.groups().count() == GROUPS {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "a cluster has at most {GROUPS} groups, and `hearth group` lists them"
             )));
         }
@@ -220,7 +220,7 @@ impl Rehearsal<'_> {
         let specs = self.state.services().map(|it| &it.1.spec);
         let users = specs.filter(|it| it.backends == Backends::Group { group });
         if let Some(name) = users.map(|it| &it.name).next() {
-            return Err(Code::Conflict.error(format!(
+            return Err(Code::Conflict.error(text!(
                 "service {name} uses it. Keep the group in the file, or run `hearth service \
                  delete {name}` first"
             )));
@@ -241,14 +241,14 @@ impl Rehearsal<'_> {
         for other in others.iter().filter(|it| it.is_at(spec.address, spec.vlan)) {
             if let Some(port) = spec.ports.iter().find(|it| has_port(&other.ports, it)) {
                 let (other, port) = (&other.name, port.port);
-                return Err(Code::AlreadyExists.error(format!(
+                return Err(Code::AlreadyExists.error(text!(
                     "service {other} has port {port} of that address. Use another, or run \
                      `hearth service delete {other}` first"
                 )));
             }
         }
         if others.len() == SERVICES {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "a cluster has at most {SERVICES} services, and `hearth service list` lists them"
             )));
         }
@@ -285,6 +285,6 @@ fn address_taken(clash: String) -> Error {
 fn refused(change: &Change, error: Error) -> Error {
     refusal(
         error.code,
-        format!("{} {}: {error}", change.step.kind(), change.name),
+        text!("{} {}: {error}", change.step.kind(), change.name),
     )
 }

@@ -54,7 +54,7 @@ impl Request for ReplaceBoardRequest {
         // The old hardware is gone, and its disk with it, so there is nothing left to ask about.
         let gone = left_on(&view, board, None).into_iter();
         effects.steps.extend(
-            gone.map(|it| format!("the kept volume {} goes with the old hardware", it.subject)),
+            gone.map(|it| text!("the kept volume {} goes with the old hardware", it.subject)),
         );
         Ok((effects, (view, board)))
     }
@@ -97,7 +97,7 @@ fn check_off(client: &mut Client, name: &str) -> Result<BoardId> {
     let board = client.board(name)?;
     match client.peers(board)? {
         None => Ok(board),
-        Some(_) => Err(Code::Conflict.error(format!(
+        Some(_) => Err(Code::Conflict.error(text!(
             "{name} answers: switch it off first. Its guests then fail over; `hearth \
              drain {name} --wait` migrates them without a restart"
         ))),

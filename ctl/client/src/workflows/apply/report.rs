@@ -11,7 +11,7 @@ use super::step::{Change, ObjectKind, Step};
 use super::types::PlannedChange;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::provision::Provision;
-use crate::{Client, ClusterView};
+use crate::{Client, ClusterView, Text};
 
 /// The plan: first what happens to volumes, then to boards and guests.
 pub fn lines(
@@ -30,7 +30,7 @@ pub fn lines(
         });
     };
     for (name, boards) in &volumes.templates {
-        let text = format!("template {name}: copied to {}", board_names(view, *boards));
+        let text = text!("template {name}: copied to {}", board_names(view, *boards));
         add(ObjectKind::Volume, name, text, false);
     }
     for it in &volumes.founding {
@@ -52,7 +52,7 @@ pub fn lines(
     }
     for it in found {
         let waits = matches!(it.step, Step::Replace { .. });
-        add(it.step.kind(), &it.name, it.text.clone(), waits);
+        add(it.step.kind(), &it.name, Text::from(&it.text), waits);
     }
     lines
 }
@@ -74,10 +74,10 @@ pub fn outdated_packages(
     client: &Client,
     view: &ClusterView,
     wanted: &FullClusterState,
-) -> Option<String> {
+) -> Option<Text> {
     let manifest = wanted.checksum();
     let older = boards_where(client, view, |status| status.manifest != manifest)?;
-    Some(format!(
+    Some(text!(
         "{older}: `hearth upgrade` repacks them, one after another. The voters \
          change once all have the same configuration; and a cluster that loses all \
          persistent state starts from its packages"
@@ -85,13 +85,13 @@ pub fn outdated_packages(
 }
 
 /// Names the boards that have booted with other settings than `plan` has for them.
-pub fn other_settings(view: &ClusterView, plan: &hearth_pack::Plan) -> Option<String> {
+pub fn other_settings(view: &ClusterView, plan: &hearth_pack::Plan) -> Option<Text> {
     let boards = view.state.board_set().iter();
     let boards: BoardSet = boards
         .filter(|it| view.has_other_settings(*it, plan))
         .collect();
     (!boards.is_empty()).then(|| {
-        format!(
+        text!(
             "{}: a new address, or another of the boards' own settings, takes effect with `hearth upgrade`",
             board_names(view, boards)
         )
@@ -99,17 +99,17 @@ pub fn other_settings(view: &ClusterView, plan: &hearth_pack::Plan) -> Option<St
 }
 
 /// What the operator has to do by hand for these changes.
-pub fn manual_steps(found: &[Change], configuration: &Path, restart: bool) -> Vec<String> {
+pub fn manual_steps(found: &[Change], configuration: &Path, restart: bool) -> Vec<Text> {
     let configuration = configuration.display();
     let mut next = Vec::new();
     for Change { step, name, .. } in found {
         match step {
-            Step::Admit { .. } => next.push(format!(
+            Step::Admit { .. } => next.push(text!(
                 "{name}: `hearth pack {configuration} --board {name} -o {name}.cpio`, and \
                  start it with that"
             )),
-            Step::Dismiss { .. } => next.push(format!("{name}: switch it off")),
-            Step::Replace { .. } if !restart => next.push(format!(
+            Step::Dismiss { .. } => next.push(text!("{name}: switch it off")),
+            Step::Replace { .. } if !restart => next.push(text!(
                 "{name} changes when it starts next: `hearth guest restart {name}`"
             )),
             _ => {}
@@ -119,7 +119,7 @@ pub fn manual_steps(found: &[Change], configuration: &Path, restart: bool) -> Ve
 }
 
 /// The guests that run on a board that is no longer allowed. They stay there until they are migrated or fail over.
-pub fn misplaced(view: &ClusterView) -> Vec<String> {
+pub fn misplaced(view: &ClusterView) -> Vec<Text> {
     let is_misplaced = |guest: &Guest| {
         let allowed = guest.settings.allowed;
         guest.phase == Phase::Running && !allowed.is_empty() && !allowed.has(guest.owner)
@@ -128,15 +128,15 @@ pub fn misplaced(view: &ClusterView) -> Vec<String> {
     let line = |guest: &Guest| {
         let (name, board) = (&guest.name, view.board_name(guest.owner));
         let allowed = guest.settings.allowed;
-        let advice = match allowed.iter().any(|it| view.state.tenure(it).0 != 0) {
-            true => format!("`hearth migrate {name}`"),
-            false => format!(
+        let advice = match allowed.iter().any(|it| view.is_member(it)) {
+            true => text!("`hearth migrate {name}`"),
+            false => text!(
                 "no board that it may use is in the cluster. Add {board} to its `allowed` in the configuration, or \
                  bring {} back and run `hearth migrate {name}`",
                 board_names(view, allowed)
             ),
         };
-        format!("{name} runs on {board}, where it may not run any more: {advice}")
+        text!("{name} runs on {board}, where it may not run any more: {advice}")
     };
     guests.filter(|it| is_misplaced(it)).map(line).collect()
 }

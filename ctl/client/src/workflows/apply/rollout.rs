@@ -10,7 +10,7 @@ use super::{groups, services};
 use crate::cluster::submit::{commit, submit};
 use crate::operations::groups::follow_roll;
 use crate::operations::services::Recheck;
-use crate::{Code, Result, Waited};
+use crate::{Code, Result, Text, Waited};
 
 impl Executor<'_> {
     pub(super) fn set_group(
@@ -44,11 +44,11 @@ impl Executor<'_> {
                 "interrupted, and the cluster keeps replacing members",
                 &left,
             )),
-            Waited::TimedOut(left) => Err(Code::Timeout.error(format!(
+            Waited::TimedOut(left) => Err(Code::Timeout.error(text!(
                 "group {name} gets no healthy new member: {}. The old members that are left \
                  keep serving, and the cluster keeps trying (`hearth why {name}`). Correct \
                  the configuration, and apply it again with --restart",
-                left.join("; ")
+                Text::join(&left, "; ")
             ))),
         }
     }
@@ -87,7 +87,7 @@ impl Executor<'_> {
         self.wait(|_, view| {
             let left = groups::named(&view.state, name).map(|it| it.members.len());
             Ok(Vec::from_iter(
-                left.map(|it| format!("members left in group {name}: {it}")),
+                left.map(|it| text!("members left in group {name}: {it}")),
             ))
         })
     }
@@ -98,7 +98,7 @@ impl Executor<'_> {
         self.wait(
             |client, view| match services::operation(&view.state, wanted, name) {
                 Some(operation) => submit(client, operation).map(|_| Vec::new()),
-                None => Ok(vec![format!("service {name} waits for its back ends")]),
+                None => Ok(vec![text!("service {name} waits for its back ends")]),
             },
         )
     }
@@ -114,10 +114,9 @@ impl Executor<'_> {
                 Waited::Complete => {}
                 Waited::TimedOut(why) => failures.extend(why),
                 Waited::Cancelled(_) => {
-                    failures.push(
+                    failures.push(text!(
                         "the wait for health checks was interrupted: see `hearth service list`"
-                            .into(),
-                    );
+                    ));
                     break;
                 }
             }
@@ -129,8 +128,8 @@ impl Executor<'_> {
             true => Code::Cancelled,
             false => Code::Timeout,
         };
-        let failures = failures.join("\n");
-        Err(code.error(format!("the configuration is applied, but {failures}")))
+        let failures = Text::join(&failures, "\n");
+        Err(code.error(text!("the configuration is applied, but {failures}")))
     }
 
     /// The services in which a guest is healthy, and should be again after a restart because they do not change.
@@ -156,7 +155,7 @@ impl Executor<'_> {
                     && !it.healthy.has(guest)
             });
             Ok(waiting
-                .map(|it| format!("{name} is not healthy in service {} yet", it.1.spec.name))
+                .map(|it| text!("{name} is not healthy in service {} yet", it.1.spec.name))
                 .collect())
         })
     }
@@ -166,7 +165,7 @@ impl Executor<'_> {
         self.wait(|_, view| {
             let drains = view.state.services().any(|it| it.1.draining.has(guest));
             Ok(Vec::from_iter(drains.then(|| {
-                format!("{} finishes its connections", view.guest_name(guest))
+                text!("{} finishes its connections", view.guest_name(guest))
             })))
         })
     }

@@ -28,9 +28,10 @@ use crate::operations::volumes::provision::{
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, create_guest};
 use crate::workflows::create::images::upload_images;
-use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Error, Phrase, Result, Text, Wait, Waited};
 
-pub(super) const RESUMABLE: &str = "what was changed stays so, and `hearth apply` does the rest";
+pub(super) static RESUMABLE: Phrase =
+    Phrase::new(|| text!("what was changed stays so, and `hearth apply` does the rest"));
 
 /// The state of an `apply` in flight.
 pub struct Executor<'a> {
@@ -71,7 +72,7 @@ impl Executor<'_> {
 
     fn check_cancelled(&self) -> Result<()> {
         match self.client.is_cancelled() {
-            true => Err(Code::Cancelled.error(format!("interrupted; {RESUMABLE}"))),
+            true => Err(Code::Cancelled.error(text!("interrupted; {RESUMABLE}"))),
             false => Ok(()),
         }
     }
@@ -128,7 +129,7 @@ impl Executor<'_> {
     /// Waits until nothing is `pending`. The timeout restarts whenever that list changes.
     pub(super) fn wait<F>(&mut self, mut pending: F) -> Result<()>
     where
-        F: FnMut(&mut Client, &ClusterView) -> Result<Vec<String>>,
+        F: FnMut(&mut Client, &ClusterView) -> Result<Vec<Text>>,
     {
         let (mut before, mut since) = (Vec::new(), self.client.stopwatch());
         let waited = wait_for(self.client, None, &mut |client: &mut Client| {
@@ -207,7 +208,7 @@ impl Executor<'_> {
             }
             Some(Ordering::Greater) => {
                 let dropped = DroppedReplica::check(self.client, &view, guest, None)?;
-                self.client.step(format!("  {}", dropped.loss));
+                self.client.step(text!("  {}", dropped.loss));
                 dropped.remove(self.client)?;
             }
             _ => {}
@@ -331,7 +332,7 @@ impl Executor<'_> {
     fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {
         let stop = Stop::begin(self.client, guest, PowerOffAction::Stop)?;
         self.wait(|_, view| {
-            let wait = view.is_owned(guest).then(|| format!("{name} is stopping"));
+            let wait = view.is_owned(guest).then(|| text!("{name} is stopping"));
             Ok(Vec::from_iter(stopping::progress(view, guest).or(wait)))
         })?;
         stop.note_ending(self.client);
@@ -359,7 +360,7 @@ impl Executor<'_> {
         self.wait(|_, view| Ok(removal_blockers(view, board)))?;
         self.allow_replacement(board, name)?;
         self.submit(Operation::Dismiss { board })
-            .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))
+            .map_err(|error| error.map_message(|why| text!("{name} is not removed: {why}")))
     }
 
     /// Lets the guests that only `board` may run also run on the board that takes over its name. The cluster would
@@ -388,15 +389,15 @@ impl Executor<'_> {
 
 /// Steps refer to slots. While earlier steps ran, somebody may have freed one and put another object there.
 fn slot_changed(kind: &str, name: &str) -> Error {
-    Code::StalePlan.error(format!(
+    Code::StalePlan.error(text!(
         "{kind} {name} was removed or renamed meanwhile; {RESUMABLE}"
     ))
 }
 
 /// The error for a wait that has ended while these things were `left`.
-pub fn unfinished(code: Code, why: &str, left: &[String]) -> Error {
-    code.error(format!(
+pub fn unfinished(code: Code, why: &str, left: &[Text]) -> Error {
+    code.error(text!(
         "{why}; {RESUMABLE}. It waited for: {}",
-        left.join("; ")
+        Text::join(left, "; ")
     ))
 }

@@ -13,7 +13,7 @@ use crate::cluster::words;
 use crate::operations::guests::trouble::guest_trouble;
 use crate::operations::guests::{stopping, unstarted};
 use crate::operations::replicas;
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result, Text};
 
 /// The wait ends once a guest has failed to start as often as there are boards, and at least this often.
 const MIN_FAILURES: usize = 3;
@@ -27,7 +27,7 @@ const PERCENT_STEP: u64 = 10;
 pub fn watch(
     guest: GuestId,
     name: &str,
-) -> impl FnMut(&mut Client, &ClusterView) -> Result<Vec<String>> {
+) -> impl FnMut(&mut Client, &ClusterView) -> Result<Vec<Text>> {
     let mut unplaced_since: Option<Stopwatch> = None;
     move |client, view| {
         let Some(state) = state(view, guest) else {
@@ -47,19 +47,19 @@ pub fn watch(
                 let since = unplaced_since.get_or_insert_with(|| client.stopwatch());
                 return match since.elapsed() > PLACEMENT_TIMEOUT {
                     true => Err(start_failure(name, &why)),
-                    false => Ok(vec![format!("{name} restarts: {why}")]),
+                    false => Ok(vec![text!("{name} restarts: {why}")]),
                 };
             }
             State::Starting => String::new(),
             State::Fetching(image) => format!(": {}", fetching(client, view, guest, &image)?),
         };
         unplaced_since = None;
-        Ok(vec![format!("{name} restarts{how}")])
+        Ok(vec![text!("{name} restarts{how}")])
     }
 }
 
-fn start_failure(name: &str, why: &str) -> Error {
-    Code::Failed.error(format!(
+fn start_failure(name: &str, why: &Text) -> Error {
+    Code::Failed.error(text!(
         "guest {name} does not start as it is configured now: {why}. The cluster \
          keeps trying (`hearth why {name}`); what was changed stays so. Correct the \
          configuration, and apply it again with --restart"
@@ -73,9 +73,9 @@ enum State {
     /// Its board does not have this image yet.
     Fetching(Image),
     /// No board can take it.
-    Unplaceable(String),
+    Unplaceable(Text),
     /// It was tried on every board.
-    Failing(String),
+    Failing(Text),
 }
 
 /// Returns `None` if the guest runs, or should not.
@@ -89,7 +89,7 @@ fn state(view: &ClusterView, id: GuestId) -> Option<State> {
     let boards = state.boards().filter(|it| !it.1.witness).count();
     Some(match guest.phase {
         _ if waits => State::Starting,
-        _ if usize::from(guest.failures) >= boards.max(MIN_FAILURES) => State::Failing(format!(
+        _ if usize::from(guest.failures) >= boards.max(MIN_FAILURES) => State::Failing(text!(
             "it was tried {} times, and the last time {}",
             guest.failures,
             words::reason(guest.reason)

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::managers::Unmanaged;
 use super::step::ObjectKind;
+use crate::Text;
 
 /// Asks to apply the configuration that the client was opened with.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -45,19 +46,26 @@ pub struct PlannedChange {
     /// Its name.
     pub name: String,
     /// The change as a sentence.
-    pub change: String,
+    pub change: Text,
     /// True if it takes effect only when the guest next starts.
     pub at_next_start: bool,
 }
 
-impl fmt::Display for PlannedChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl PlannedChange {
+    /// The change, and when it takes effect.
+    pub fn text(&self) -> Text {
         let when = if self.at_next_start {
             " (when it starts next; --restart: now)"
         } else {
             ""
         };
-        write!(f, "{}{when}", self.change)
+        text!("{}{when}", self.change)
+    }
+}
+
+impl fmt::Display for PlannedChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text().fmt(f)
     }
 }
 
@@ -65,7 +73,7 @@ impl fmt::Display for PlannedChange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Applied {
     /// A summary sentence.
-    pub done: String,
+    pub done: Text,
     /// What differed.
     pub changes: Vec<PlannedChange>,
     /// True if the changes were made.
@@ -74,7 +82,7 @@ pub struct Applied {
     pub edition: u32,
     /// What is left to do by hand.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub next: Vec<String>,
+    pub next: Vec<Text>,
     /// What others manage, which is left alone.
     #[serde(default)]
     pub unmanaged: Vec<Unmanaged>,

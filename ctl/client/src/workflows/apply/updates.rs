@@ -19,7 +19,7 @@ use crate::operations::load::document_of;
 use crate::plan::executor::stale_plan;
 use crate::workflows::create::configuration::{self, put, tables};
 use crate::workflows::update::{UpdateRequest, plan_update};
-use crate::{Client, ClusterView, Loss, LossKind, Plan as _, Planned, Result};
+use crate::{Client, ClusterView, Loss, LossKind, Plan as _, Planned, Result, Text};
 
 /// A guest whose `image` stands for another digest than the one that it runs.
 #[derive(Clone)]
@@ -91,17 +91,17 @@ fn set_image(guest: &mut dyn TableLike, reference: &str) {
 impl ImageUpdate {
     /// Its line in a plan.
     pub fn change(&self) -> PlannedChange {
-        self.line(&format!(
+        self.line(format!(
             "is updated to {} ({})",
             self.reference, self.digest
         ))
     }
 
-    fn line(&self, text: &str) -> PlannedChange {
+    fn line(&self, text: impl Into<Text>) -> PlannedChange {
         PlannedChange {
             kind: ObjectKind::Guest,
             name: self.name.clone(),
-            change: format!("guest {}: {text}", self.name),
+            change: text!("guest {}: ", self.name) + text,
             at_next_start: false,
         }
     }
@@ -127,7 +127,7 @@ impl ImageUpdate {
     }
 
     /// Plans again, since `apply` may have renamed or started the guest, and returns what was done.
-    pub fn run(&self, client: &mut Client, approved: &[Loss]) -> Result<String> {
+    pub fn run(&self, client: &mut Client, approved: &[Loss]) -> Result<Text> {
         let plan = self.plan_for(client, &self.name)?;
         let is_approved = |loss: &Loss| approved.iter().any(|it| it.snapshots == loss.snapshots);
         let mut deleted = plan

@@ -97,7 +97,7 @@ impl Claim {
                 Ok(Some(refusal)) => return Err(refusal),
                 Err(_) if is_server_busy => return Err(busy()),
                 Err(error) => {
-                    client.note(format!(
+                    client.note(text!(
                         "the server could not be told to hold its backups back: {error}"
                     ));
                     return Ok(None);

@@ -164,7 +164,7 @@ fn clone_name(
     let stem = stem.filter(|stem| volumes.iter().all(|it| it.as_str() != *stem));
     let name = format!("{clone}-{}", stem.unwrap_or(volume.as_str()));
     volume_name(&name).map_err(|error| {
-        error.map_message(|why| format!("its volume would be called {name}, but {why}"))
+        error.map_message(|why| text!("its volume would be called {name}, but {why}"))
     })
 }
 

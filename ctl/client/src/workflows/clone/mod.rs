@@ -27,7 +27,7 @@ use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
 use crate::workflows::create::Created;
 use crate::workflows::create::entry::{create_guest, rehearse_guest};
-use crate::{Client, Code, Result, Wait};
+use crate::{Client, Code, Result, Text, Wait};
 use definition::CloneDefinition;
 use volumes::VolumeClones;
 
@@ -91,9 +91,9 @@ impl Request for CloneRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
         let (prepared, Self { name, guest, .. }) = (prepare(client, self)?, self);
         let (volumes, ips) = (&prepared.definition.volumes, &prepared.definition.ips);
-        let mut steps = vec![format!("guest {name} is a new clone of {guest}")];
-        steps.extend(volumes.iter().map(|it| format!("volume {it} is new")));
-        steps.extend(ips.iter().map(|it| format!("{name} gets the address {it}")));
+        let mut steps = vec![text!("guest {name} is a new clone of {guest}")];
+        steps.extend(volumes.iter().map(|it| text!("volume {it} is new")));
+        steps.extend(ips.iter().map(|it| text!("{name} gets the address {it}")));
         steps.extend(prepared.why_stopped.clone());
         Ok((Effects::steps(steps), prepared))
     }
@@ -120,12 +120,13 @@ impl Request for CloneRequest {
             let wanted = Wanted::Running;
             submit(client, Operation::Want { guest, wanted })?;
         }
-        let mut done = format!(
+        let mut done = text!(
             "guest {} is a clone of {} (number {guest})",
-            self.name, self.guest
+            self.name,
+            self.guest
         );
         if let Some(why) = found.why_stopped {
-            done = format!("{done}. {why}");
+            done = text!("{done}. {why}");
         }
         let nics = &definition.guest.nics;
         Ok(Cloned {
@@ -144,12 +145,12 @@ pub(crate) struct Prepared {
     /// `None` if the original writes to no volume.
     volumes: Option<VolumeClones>,
     /// Set if the clone stays stopped although the request does not say so.
-    why_stopped: Option<String>,
+    why_stopped: Option<Text>,
 }
 
 /// Explains why a copy of `original` is not started, and how to start it.
-pub fn stays_stopped(copy: &str, inherited: &str, original: &str) -> String {
-    format!(
+pub fn stays_stopped(copy: &str, inherited: &str, original: &str) -> Text {
+    text!(
         "{copy} stays stopped, since it has {inherited} of {original}: `hearth guest start {copy}` starts it"
     )
 }

@@ -62,7 +62,7 @@ fn substitutes(
         .collect();
     if best.len() < silent.len() {
         return Err(no_disk(view, first_silent).map_message(|why| {
-            format!("{why}. No other board can take that copy of the clone: bring it back first")
+            text!("{why}. No other board can take that copy of the clone: bring it back first")
         }));
     }
     disks.retain(|it| best.has(it.0));

@@ -10,7 +10,7 @@ use hearth_pack::Size;
 use super::order;
 use crate::operations::containers::plain_line;
 use crate::plan::executor::{refusal, stale_plan};
-use crate::{Client, Code, Error, Loss, LossKind, Result};
+use crate::{Client, Code, Error, Loss, LossKind, Result, Text};
 
 /// The most files that one line of a plan names.
 const MAX_NAMED_FILES: usize = 50;
@@ -79,9 +79,9 @@ impl ProjectChange {
     }
 
     /// What a plan says if the files are replaced outside an update.
-    pub fn advice(&self) -> Option<String> {
+    pub fn advice(&self) -> Option<Text> {
         let guest = &self.guest;
-        let text = format!(
+        let text = text!(
             "no snapshot is taken. If an image changes, prefer `hearth guest update {guest} --compose FOLDER`"
         );
         (!self.is_lossless()).then_some(text)
@@ -120,7 +120,7 @@ fn is_new_or_unchanged(
 
 /// The refusal for a guest that still has the init of 0.3.0.
 pub(super) fn older_init(guest: &str, danger: &str) -> Error {
-    let why = format!(
+    let why = text!(
         "{guest} has an older init, which {danger}. `hearth guest update {guest} --init-only` gives it the new one, \
          and keeps its images"
     );

@@ -13,7 +13,7 @@ use crate::operations::guests::lifecycle::is_stopped;
 use crate::operations::load::document_of;
 use crate::workflows::create::configuration::{self, tables};
 use crate::workflows::kept_config;
-use crate::{Client, Code, Error, Loss, Result, Wait};
+use crate::{Client, Code, Error, Loss, Result, Text, Wait};
 
 /// What a plan says of an [`Unsent`] project.
 pub(crate) const GETS_FILES: &str = "gets the files of the project";
@@ -184,7 +184,7 @@ pub(crate) fn send(
     client: &mut Client,
     waits: bool,
     selection: &Selection<'_>,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     let (unsent, _) = survey(client)?;
     let mut sent = Vec::new();
     for item in &unsent {
@@ -206,7 +206,7 @@ pub(crate) fn send(
                 return Err(error);
             }
             (Selection::Missing, _) => {
-                client.note(format!(
+                client.note(text!(
                     "{name} is down in {guest}, and has files there: `hearth apply` starts it"
                 ));
                 continue;

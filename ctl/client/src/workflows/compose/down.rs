@@ -93,8 +93,8 @@ impl Request for DownRequest {
         order::run(client, guest, &order)?;
         configured::save(client, guest, project, None, false)?;
         Ok(Done::new(match self.volumes {
-            true => format!("{project} and its data are deleted"),
-            false => format!(
+            true => text!("{project} and its data are deleted"),
+            false => text!(
                 "{project} is down. Its images and data are kept for the next `up`, and `hearth compose {guest} down \
                  {project} --volumes` deletes them"
             ),

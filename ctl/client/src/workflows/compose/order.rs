@@ -39,11 +39,11 @@ pub(super) fn require_guest(
     let guest = view.guest_named(name)?;
     client.permit(view, guest, Use::Reach)?;
     let why = if !is_compose(client, view, guest)? {
-        format!(
+        text!(
             "{name} is not a Compose guest: `hearth guest create NAME --compose FOLDER` creates one"
         )
     } else if is_stopped(view, guest) {
-        format!(
+        text!(
             "{name} is stopped, and only it knows its projects: `hearth guest start {name}` starts it"
         )
     } else {
@@ -77,11 +77,11 @@ pub(crate) fn wait_for_engine(client: &mut Client, name: &str) -> Result<EngineR
             Ok(Vec::from_iter(
                 engine
                     .is_none()
-                    .then(|| format!("{name}: Docker is starting")),
+                    .then(|| text!("{name}: Docker is starting")),
             ))
         })?;
         if let Some(code) = waited.code() {
-            return Err(code.error(format!(
+            return Err(code.error(text!(
                 "Docker has not started in {name}: see `hearth guest logs {name}`"
             )));
         }
@@ -105,7 +105,7 @@ pub(crate) fn run(client: &mut Client, guest: &str, order: &Order) -> Result<(u8
         0 | NOTHING_NEW => Ok((code, text)),
         1 => Err(Code::Failed.error(why())),
         MISTAKE => Err(Code::InvalidRequest.error(why())),
-        _ => Err(Code::Failed.error(format!(
+        _ => Err(Code::Failed.error(text!(
             "the engine of {guest} has ended the command with code {code}: see `hearth why {guest}`"
         ))),
     }

@@ -180,7 +180,7 @@ impl ComposeTarget {
         };
         match (found.len(), name) {
             (1, _) => Ok(found.remove(0)),
-            _ if whole.is_empty() => Err(Code::NotFound.error(format!(
+            _ if whole.is_empty() => Err(Code::NotFound.error(text!(
                 "{guest} runs no project: `hearth compose {guest} up FOLDER` starts one"
             ))),
             (0, Some(name)) => {

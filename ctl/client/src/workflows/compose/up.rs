@@ -11,7 +11,7 @@ use super::{ComposeProject, configured, order};
 use crate::cluster::wait::wait_asking;
 use crate::operations::containers::DEFAULT_HEALTH_TIMEOUT_S;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, Code, Planned, Result, Wait};
+use crate::{Client, Code, Planned, Result, Text, Wait};
 
 /// Asks to add a project to a Compose guest, or to give it changed files.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -33,7 +33,7 @@ pub struct UpRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ProjectStarted {
     /// What was done and what is left, in words.
-    pub done: String,
+    pub done: Text,
     /// Whether all its services are up; `null` without a wait.
     pub complete: Option<bool>,
     /// Its state after the wait.
@@ -80,7 +80,7 @@ impl Request for UpRequest {
             .map_err(|why| Code::InvalidRequest.error(why))?;
         let engine = order::wait_for_engine(client, guest)?;
         let change = ProjectChange::preview(client, guest, &engine, bundle)?;
-        let mut steps = vec![format!(
+        let mut steps = vec![text!(
             "send {name} to {guest}, and start the services that are new or have changed"
         )];
         if configured::edit(client, guest, name, self.project.folder.as_deref(), true)?.is_some() {
@@ -137,7 +137,7 @@ pub fn wait_for_services(
                     .flat_map(|it| &it.projects)
                     .find(|it| it.name == name);
                 let Some(found) = found else {
-                    return Ok(vec![format!("{guest} does not report on {name} yet")]);
+                    return Ok(vec![text!("{guest} does not report on {name} yet")]);
                 };
                 let status = project.insert(ProjectStatus::of(found, true));
                 let starting = status
@@ -145,7 +145,7 @@ pub fn wait_for_services(
                     .iter()
                     .filter(|it| it.state == ComposeStateId::Starting);
                 let pending =
-                    Vec::from_iter(starting.map(|it| format!("{name}/{} is starting", it.name)));
+                    Vec::from_iter(starting.map(|it| text!("{name}/{} is starting", it.name)));
                 is_complete =
                     pending.is_empty() && found.services.iter().all(|it| !it.state.is_trouble());
                 Ok(pending)
@@ -153,9 +153,9 @@ pub fn wait_for_services(
         )?;
     }
     let done = match (wait.waits(), is_complete) {
-        (false, _) => format!("{name} is starting in {guest}: see `hearth compose {guest} ps`"),
-        (true, true) => format!("{name} is up in {guest}"),
-        (true, false) => format!(
+        (false, _) => text!("{name} is starting in {guest}: see `hearth compose {guest} ps`"),
+        (true, true) => text!("{name} is up in {guest}"),
+        (true, false) => text!(
             "{guest} has {name}, but not all of its services are up: see `hearth compose {guest} logs {name}`"
         ),
     };

@@ -41,7 +41,7 @@ impl BegunVolumes {
                             clean_up(client, view, std::slice::from_ref(name), board)
                         });
                     }
-                    _ => client.note(format!("volume {name} is left: see `hearth volume list`")),
+                    _ => client.note(text!("volume {name} is left: see `hearth volume list`")),
                 }
             }
         });

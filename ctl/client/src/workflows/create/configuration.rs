@@ -14,7 +14,7 @@ use crate::{Code, Error, Result};
 pub fn with_guest(source: Source, guest: &Table) -> Result<Source> {
     let path = source.path.display();
     let invalid = || {
-        Code::InvalidRequest.error(format!(
+        Code::InvalidRequest.error(text!(
             "{path} has mistakes: `hearth apply --dry-run` lists them"
         ))
     };
@@ -30,7 +30,7 @@ pub fn with_guest(source: Source, guest: &Table) -> Result<Source> {
     if names.flatten().any(|it| it.as_str() == Some(name)) {
         return Err(refusal(
             Code::AlreadyExists,
-            format!(
+            text!(
                 "{path} names a guest {name} already: choose another name, or run `hearth apply`"
             ),
         ));

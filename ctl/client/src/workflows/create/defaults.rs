@@ -59,8 +59,9 @@ impl Defaults<'_> {
         let Some(&home) = rank(self.view, candidates, BoardSet::from_iter(least_busy)).first()
         else {
             return Err(Code::NoSpace.error(
-                "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume list`. \
-                 In a lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`",
+                text!(
+                    "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume \
+                     list`. In a lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`"),
             ));
         };
         if free(home) < needed && starts {

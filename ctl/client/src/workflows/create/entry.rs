@@ -40,7 +40,7 @@ pub fn check_name(state: &FullClusterState, name: &str) -> Result<(), String> {
 pub fn check_new_name(state: &FullClusterState, name: &str) -> Result<()> {
     check_name(state, name).map_err(|why| refusal(Code::AlreadyExists, why))?;
     if state.guests().any(|it| it.2.name == name) {
-        return Err(Code::AlreadyExists.error(format!(
+        return Err(Code::AlreadyExists.error(text!(
             "there is a guest {name} already: choose another name, or remove it with `hearth guest stop {name}` and \
              `hearth guest delete {name}`"
         )));

@@ -24,7 +24,7 @@ use crate::operations::policy::{Policy, set};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::compose::configured::folder_text;
 use crate::workflows::compose::{ComposeProject, order};
-use crate::{Client, Code, Planned, Result, Wait, WithCode as _};
+use crate::{Client, Code, Planned, Result, Text, Wait, WithCode as _};
 
 /// What a board needs for its copies of the kernel and the initrd, in MiB.
 const RUNTIME_MIB: u32 = 46;
@@ -184,12 +184,12 @@ impl Request for ContainerGuestRequest {
                 order::run(client, guest, &Order::Up(project.bundle.clone()))
             });
             sent.map_err(|error| {
-                let folder = project.folder.as_ref().map_or("FOLDER".into(), |it| it.display().to_string());
+                let up = match project.folder.as_ref().map(|it| it.display()) {
+                    Some(folder) => advice!("hearth compose {guest} up {folder}"),
+                    None => advice!("hearth compose {guest} up FOLDER"),
+                };
                 error.map_message(|why| {
-                    format!(
-                        "guest {guest} is created, but {name} has not started: {why}\n`hearth compose {guest} up \
-                         {folder}` sends it again"
-                    )
+                    text!("guest {guest} is created, but {name} has not started: {why}\n{up} sends it again")
                 })
             })?;
         }
@@ -212,12 +212,12 @@ impl ContainerGuestRequest {
     }
 
     /// What those who know Docker would not expect.
-    fn remarks(&self, client: &Client, known: &KnownContainer) -> Vec<String> {
+    fn remarks(&self, client: &Client, known: &KnownContainer) -> Vec<Text> {
         let name = &self.name;
         if self.compose.is_some() {
             let starts = self
                 .projects()
-                .map(|it| format!("it starts the project {}", it.name()));
+                .map(|it| text!("it starts the project {}", it.name()));
             let ports = "the ports that its projects publish are open to the network, at the guest's own address";
             return starts.chain([ports.into()]).collect();
         }
@@ -226,7 +226,7 @@ impl ContainerGuestRequest {
         // Pulling the image reports whatever keeps this from being known.
         let image_volumes = templates::volumes_of(client, &known.pin.image, &known.pin.digest);
         if self.volumes.is_empty() && image_volumes.is_ok_and(|it| it.is_empty()) {
-            remarks.push(format!(
+            remarks.push(text!(
                 "warning: its image has no VOLUME, so an update would keep none of its files. Name the paths of its \
                  data with --volume, or later with `hearth guest set {name} --volume PATH`"
             ));

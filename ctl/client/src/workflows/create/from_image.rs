@@ -33,7 +33,7 @@ use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_nam
 use crate::operations::volumes::provision::Provision;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal, refuse_if_cancelled};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Result, Text, Wait, Waited};
 
 /// How long the boards of a cluster that is starting may take to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +70,7 @@ pub(super) fn wait_for_boards(client: &mut Client) -> Result<()> {
         let expected = out.filter(|it| it.1.fenced_at.0 == 0 || view.report(it.0).is_some());
         let leader = view.leader.is_none().then(|| "waits for a leader".into());
         expected
-            .map(|it| format!("{} has not joined yet", it.1.name))
+            .map(|it| text!("{} has not joined yet", it.1.name))
             .chain(leader)
             .collect()
     })?;
@@ -78,7 +78,7 @@ pub(super) fn wait_for_boards(client: &mut Client) -> Result<()> {
         Waited::Cancelled(_) => Err(refusal(Code::Cancelled, "cancelled")),
         Waited::TimedOut(_) if client.view()?.leader.is_none() => Err(refusal(
             Code::Unreachable,
-            "the cluster has no leader: `hearth status` says why",
+            text!("the cluster has no leader: `hearth status` says why"),
         )),
         _ => Ok(()),
     }
@@ -191,11 +191,13 @@ impl Prepared {
         if volumes.new.len() != files.new_volumes.len() || !volumes.effects.is_empty() {
             return Err(refusal(
                 Code::Unreachable,
-                "a board for the guest's volumes does not answer or has no disk (see `hearth volume list`): bring it \
-                 back, or choose another --board or fewer --copies",
+                text!(
+                    "a board for the guest's volumes does not answer or has no disk (see `hearth volume list`): bring \
+                     it back, or choose another --board or fewer --copies"
+                ),
             ));
         }
-        volumes.notes.extend(notes);
+        volumes.notes.extend(notes.into_iter().map(Text::from));
         Ok(Self {
             view,
             table,
@@ -209,23 +211,18 @@ impl Prepared {
     }
 
     pub(super) fn effects(&self) -> Effects {
-        let mut steps = vec![format!("guest {} is new:", self.files.guest.name)];
+        let mut steps = vec![text!("guest {} is new:", self.files.guest.name)];
         // The random values are drawn again when the plan is executed.
         let is_shown =
             |it: &&str| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac =");
-        steps.extend(
-            self.text
-                .lines()
-                .filter(is_shown)
-                .map(|it| format!("  {it}")),
-        );
+        steps.extend(self.text.lines().filter(is_shown).map(|it| text!("  {it}")));
         steps.extend(
             self.files
                 .container()
-                .map(|it| format!("its image is pinned to {}", it.digest)),
+                .map(|it| text!("its image is pinned to {}", it.digest)),
         );
         steps.extend(self.volumes.new.iter().map(|it| it.describe(&self.view)));
-        steps.extend(self.delay_step.clone());
+        steps.extend(self.delay_step.as_ref().map(Text::from));
         Effects::steps(steps).losing_in(&self.view, self.volumes.losses.clone())
     }
 
@@ -247,7 +244,7 @@ impl Prepared {
             .uncancellable(|client| self.finish(client, guest))
             .and_then(|()| self.volumes.await_blanks(client))
             .map_err(|error| {
-                error.map_message(|why| format!("guest {name} is created, but {why}"))
+                error.map_message(|why| text!("guest {name} is created, but {why}"))
             })?;
         let done = format!("guest {name} is created (number {guest})");
         Ok(CreatedFromImage {
@@ -297,13 +294,13 @@ impl Prepared {
             return Ok(());
         }
         client.note(match self.save {
-            true if is_durable => format!("{name} is added to {path}"),
-            false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),
-            true => format!(
+            true if is_durable => text!("{name} is added to {path}"),
+            false if is_durable => text!("{name} is not in {path} (--save adds a new guest)"),
+            true => text!(
                 "{name} is added to {path}. Its firmware is only in the boards' memory: on real boards, `hearth \
                  upgrade` makes it survive a power cut"
             ),
-            false => format!(
+            false => text!(
                 "{name} is not in {path} (--save adds a new guest). After all boards were off, it waits until `hearth \
                  apply` uploads its firmware again"
             ),
@@ -325,7 +322,7 @@ fn refuse_existing(
         if copies.any(|it| !it.ready) {
             return Err(refusal(
                 Code::AlreadyExists,
-                format!(
+                text!(
                     "volume {name} is still being created. If that was interrupted, repeat this in a minute, and if it \
                      is still there, remove it with `hearth volume remove {name}`"
                 ),
@@ -347,7 +344,7 @@ fn refuse_existing(
         true => Ok(()),
         false => Err(refusal(
             Code::AlreadyExists,
-            format!(
+            text!(
                 "the guest needs new volumes, and the cluster has {} already. To get a guest back on them, add a \
                  [[guest]] to the configuration whose {table} has `volume = \"{}\"` and its `copies`, and \
                  run `hearth apply`. For a new guest, choose another name, or delete the data with `hearth volume \

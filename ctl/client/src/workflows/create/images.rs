@@ -117,12 +117,12 @@ pub fn upload_target(
     let candidates = boards.map(|(id, _)| (id, free_mib(&view.state, id), needs(id)));
     let best = candidates.max_by_key(|(_, left, needs)| i64::from(*left) - i64::from(*needs));
     let Some((board, left, needs)) = best else {
-        return Err(Code::Unreachable.error(
-            "no board that may run the guest is in the cluster and answers: `hearth status`",
-        ));
+        return Err(Code::Unreachable.error(text!(
+            "no board that may run the guest is in the cluster and answers: `hearth status`"
+        )));
     };
     if needs > left {
-        return Err(Code::NoSpace.error(format!(
+        return Err(Code::NoSpace.error(text!(
             "no board has enough memory for the images of guest {}: they take {needs} \
              MiB, and {} has the most left, {left} MiB. Stop a guest that is not needed \
              (`hearth guest list`), or make the images smaller",
@@ -147,7 +147,7 @@ fn wait_recorded(client: &mut Client, image: &Image, board: BoardId) -> Result<(
         }
         client.sleep(POLL_INTERVAL);
     }
-    Err(Code::Timeout.error(format!(
+    Err(Code::Timeout.error(text!(
         "{} has the image, and the cluster has not recorded it: `hearth status` says \
          whether there is a leader",
         client.board_name(board)

@@ -37,7 +37,7 @@ use crate::operations::volumes::provision::{
 use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Result, Wait};
+use crate::{Client, ClusterView, Code, Result, Text, Wait};
 use entry::{GuestEntry, check_addresses, check_new_name, create_guest, rehearse_guest};
 use images::{upload_images, upload_target};
 
@@ -68,7 +68,7 @@ pub struct CreateGuestRequest {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Created {
     /// A summary sentence.
-    pub done: String,
+    pub done: Text,
     /// The guest's slot in the cluster state.
     pub number: u16,
     /// Whether it came to run, if that was waited for.
@@ -101,8 +101,8 @@ impl Request for CreateGuestRequest {
         let Prepared { view, volumes, .. } = &prepared;
         let mut steps: Vec<_> = volumes.new.iter().map(|it| it.describe(view)).collect();
         steps.extend(volumes.effects.iter().map(|it| it.text.clone()));
-        steps.push(format!("guest {} is new", prepared.files.guest.name));
-        steps.extend(prepared.delay_step.clone());
+        steps.push(text!("guest {} is new", prepared.files.guest.name));
+        steps.extend(prepared.delay_step.as_ref().map(Text::from));
         let effects = Effects::steps(steps).losing_in(view, volumes.losses.clone());
         Ok((effects, prepared))
     }
@@ -119,7 +119,7 @@ impl Request for CreateGuestRequest {
         client.notes(notes);
         client.notes(delay_step);
         for effect in &volumes.effects {
-            client.step(format!("  {}", effect.text));
+            client.step(text!("  {}", effect.text));
         }
         containers::templates::provide(
             client,
@@ -157,13 +157,13 @@ impl Created {
     /// Waits for a new guest that `starts`, and describes it.
     pub(crate) fn after_waiting(
         client: &mut Client,
-        done: String,
+        done: impl Into<Text>,
         guest: GuestId,
         starts: bool,
         wait: Option<Wait>,
     ) -> Result<Self> {
         Ok(Self {
-            done,
+            done: done.into(),
             number: guest.0,
             complete: wait
                 .filter(|it| starts && it.waits())

@@ -29,7 +29,7 @@ impl Backups for NoAccess {
         if record == BackupRecord::NONE || client.outline.backup.repositories().is_empty() {
             return Ok(0);
         }
-        let why = format!(
+        let why = text!(
             "{name} has backups, which this program cannot rename. Use `hearth guest rename`"
         );
         Err(refusal(Code::Unsupported, why))

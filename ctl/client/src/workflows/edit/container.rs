@@ -145,7 +145,7 @@ impl Editor<'_> {
             let bytes = bytes.ok_or_else(|| {
                 refusal(
                     Code::Unreachable,
-                    "no board with its volume answers: see `hearth status`",
+                    text!("no board with its volume answers: see `hearth status`"),
                 )
             })?;
             if bytes >> 20 > u64::from(mib) {
@@ -172,7 +172,7 @@ impl Editor<'_> {
             {
                 return Err(refusal(
                     Code::NotFound,
-                    format!(
+                    text!(
                         "{name} has no such variable to unset: `hearth guest show {name}` lists them"
                     ),
                 ));
@@ -195,7 +195,7 @@ impl Editor<'_> {
         settings.secrets.0.extend(change.secrets.0.clone());
         for path in change.remove.iter().map(|it| without_needless_slashes(it)) {
             if settings.shares.remove(&path).is_none() && settings.files.remove(&path).is_none() {
-                let why = format!(
+                let why = text!(
                     "{name} has no share or supplied file at {path}: `hearth guest show {name}` lists them"
                 );
                 return Err(refusal(Code::NotFound, why));

@@ -25,7 +25,7 @@ use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::create::entry::check_name;
 use crate::workflows::create::image_table::size_text;
 use crate::workflows::managed::refuse_departed;
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result, Text};
 
 /// A guest, and its table with all that is pending.
 pub struct Editor<'a> {
@@ -35,7 +35,7 @@ pub struct Editor<'a> {
     pub table: GuestTable,
 }
 
-fn invalid(why: impl std::fmt::Display) -> Error {
+fn invalid(why: impl Into<Text>) -> Error {
     refusal(Code::InvalidRequest, why)
 }
 
@@ -105,7 +105,7 @@ impl Editor<'_> {
             {
                 return Err(refusal(
                     Code::Conflict,
-                    format!(
+                    text!(
                         "the volumes of {name} are on {}: allow those boards, or first move the volumes with `hearth \
                          migrate` or `hearth volume move`",
                         board_names(self.view, holders)
@@ -168,7 +168,7 @@ impl Editor<'_> {
         }
         let name = &self.table.name;
         let Some(nic) = self.table.nics.first_mut() else {
-            let why = format!("{name} has no NIC: `hearth guest nic add {name}` adds one");
+            let why = text!("{name} has no NIC: `hearth guest nic add {name}` adds one");
             return Err(refusal(Code::NotFound, why));
         };
         match settings.address.as_deref() {
@@ -188,14 +188,16 @@ impl Editor<'_> {
         if self.table.disks.len() == MAX_DISKS {
             return Err(refusal(
                 Code::NoSpace,
-                format!(
+                text!(
                     "a guest has at most {MAX_DISKS} disks: remove one of {guest}, or grow one with \
                      `hearth volume grow`"
                 ),
             ));
         }
         let name = match &disk.name {
-            Some(name) => parse_name(name).map_err(invalid)?.to_string(),
+            Some(name) => parse_name(name)
+                .map_err(|why| invalid(why.to_string()))?
+                .to_string(),
             None if disk.iso.is_some() && !self.table.has_disk_named("iso") => "iso".into(),
             None => self.table.next_disk_name(),
         };
@@ -261,7 +263,7 @@ impl Editor<'_> {
         if let Some(&volume) = self.table.volumes().first() {
             let copies = self.table.rules.map_or(1, |it| it.copies);
             if wanted.is_some_and(|it| it != copies) {
-                return Err(invalid(format!(
+                return Err(invalid(text!(
                     "all volumes of {name} have the same number of copies, now {copies}: \
                      `hearth volume copies {volume} N` changes that"
                 )));
@@ -284,7 +286,7 @@ impl Editor<'_> {
             self.view.owner(self.guest).into_iter().collect(),
         );
         let Some(&home) = usable.first() else {
-            let why = format!(
+            let why = text!(
                 "no board that answers and may run {name} has a disk: see `hearth volume list`"
             );
             return Err(refusal(Code::NoSpace, why));
@@ -330,9 +332,9 @@ impl Editor<'_> {
         };
         match self.table.disks[at].is_ejectable() {
             true => Ok(at),
-            false => Err(invalid(
-                "that disk is no ISO: `hearth guest disk remove` removes any disk",
-            )),
+            false => Err(invalid(text!(
+                "that disk is no ISO: `hearth guest disk remove` removes any disk"
+            ))),
         }
     }
 

@@ -11,7 +11,7 @@ use super::table::GuestTable;
 use crate::operations::load::{check_known, document_of, load_configuration};
 use crate::plan::executor::refusal;
 use crate::workflows::create::configuration::{self, has, put, replace, tables, values};
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, Text, WithCode as _};
 
 /// How the name of the folder with images from the cluster ends.
 const FIRMWARE_FOLDER: &str = ".firmware/";
@@ -74,15 +74,12 @@ impl FileEdit {
     }
 
     /// Says what the file could not be given. The cluster does not know where its images came from.
-    pub fn remark(
-        &self,
-        before: &GuestTable,
-        after: &GuestTable,
-        is_revert: bool,
-    ) -> Option<String> {
+    pub fn remark(&self, before: &GuestTable, after: &GuestTable, is_revert: bool) -> Option<Text> {
         if before.seed != after.seed {
-            let undo = "its [guest.cloud] is as you wrote it: undo that change too, or the next `hearth apply` makes it again";
-            return Some(undo.into());
+            let undo = text!(
+                "its [guest.cloud] is as you wrote it: undo that change too, or the next `hearth apply` makes it again"
+            );
+            return Some(undo);
         }
         let digests = |source: &Source| source.text.matches(FIRMWARE_FOLDER).count();
         let has_returned =
@@ -90,7 +87,7 @@ impl FileEdit {
         let lacks_origin =
             digests(&self.new) > digests(&self.old) || after.disk_tables().iter().any(has_returned);
         (is_revert && lacks_origin).then(|| {
-            format!(
+            text!(
                 "{} no longer says where its kernel or a disk came from: put your own lines back",
                 self.name()
             )

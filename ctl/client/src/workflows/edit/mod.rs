@@ -33,7 +33,7 @@ use crate::plan::executor::{self, Effects, Executable, Request, impl_plan, refus
 use crate::workflows::apply::{GuestChanges, PlannedChange};
 use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::{backup_lock, kept_config};
-use crate::{Client, ClusterView, Code, Planned, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Planned, Result, Text, WithCode as _};
 use backups::NoAccess;
 use editor::Editor;
 use file::FileEdit;
@@ -51,7 +51,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Edited {
     /// What was done and what is left, in words.
-    pub done: String,
+    pub done: Text,
     /// The guest's name afterwards.
     pub guest: String,
     /// What has changed, or will at its next start.
@@ -113,7 +113,7 @@ pub(crate) struct Prepared {
     changes: GuestChanges,
     file: Option<FileEdit>,
     /// Says what the file could not be given.
-    remark: Option<String>,
+    remark: Option<Text>,
     /// The guest's backup record, if it is renamed and has backups.
     backups: Option<BackupRecord>,
 }
@@ -175,7 +175,7 @@ impl Request for EditWithBackups {
             if let Err(why) = undone
                 && (file.is_some() || backups.is_some())
             {
-                client.note(format!(
+                client.note(text!(
                     "the configuration file and the backups may keep the change: {why}"
                 ));
             }
@@ -184,16 +184,16 @@ impl Request for EditWithBackups {
 
         let mut done = Vec::from_iter(lines.iter().map(line));
         if done.is_empty() {
-            done.push(format!("guest {new} has these settings already"));
+            done.push(text!("guest {new} has these settings already"));
         }
         if let Some(file) = &file {
-            done.push(format!("{} has the same change", file.name()));
+            done.push(text!("{} has the same change", file.name()));
         }
         done.extend(remark);
         let view = client.uncancellable(|client| self.follow_up(client, file.as_ref()))?;
         done.extend(advice(&view, guest, &before, &after));
         Ok(Edited {
-            done: done.join("\n"),
+            done: Text::join(done, "\n"),
             guest: after.name,
             changes: lines,
             saved: file.is_some(),
@@ -251,7 +251,7 @@ impl EditWithBackups {
             // The mistake may be the very change that is to be dropped, such as a kernel that has been deleted.
             Err(error) if is_revert => (
                 None,
-                Some(format!("undo it in the configuration file too: {error}")),
+                Some(text!("undo it in the configuration file too: {error}")),
             ),
             file => (file?.flatten(), None),
         };
@@ -264,11 +264,11 @@ impl EditWithBackups {
             false => 0,
         };
         if backup_count > 0 {
-            steps.push(format!("its backups become those of {}", after.name));
+            steps.push(text!("its backups become those of {}", after.name));
         }
         steps.extend(
             file.as_ref()
-                .map(|it| format!("{} gets the same change", it.name())),
+                .map(|it| text!("{} gets the same change", it.name())),
         );
         let effects = Effects::steps(steps).losing_in(&view, changes.losses(&view));
         let prepared = Prepared {
@@ -304,20 +304,20 @@ impl EditWithBackups {
 }
 
 /// Why a guest cannot be changed here, and what to do instead.
-fn obstacle(view: &ClusterView, guest: GuestId) -> Option<String> {
+fn obstacle(view: &ClusterView, guest: GuestId) -> Option<Text> {
     let name = view.guest_name(guest);
     if let Some(group) = view.state.group_of(guest) {
-        return Some(format!(
+        return Some(text!(
             "{name} is a copy of the template of group {}: change the [[group]] in cluster.toml, and \
              run `hearth apply`",
             view.group_name(group)
         ));
     }
     match view.state.manager(guest) {
-        Manager::Kubernetes => Some(format!(
+        Manager::Kubernetes => Some(text!(
             "Kubernetes manages {name}: change its manifest, or take it over with `hearth guest release {name}`"
         )),
-        Manager::Trial => Some(format!(
+        Manager::Trial => Some(text!(
             "{name} is a trial restore, and is removed when that ends"
         )),
         _ => None,
@@ -369,9 +369,9 @@ fn is_unchanged(client: &mut Client, table: &GuestTable) -> Result<bool> {
     Ok(now.to_toml() == table.to_toml() && now.container == table.container)
 }
 
-fn line(change: &PlannedChange) -> String {
+fn line(change: &PlannedChange) -> Text {
     match change.at_next_start {
-        true => format!("{} (at its next start)", change.change),
+        true => text!("{} (at its next start)", change.change),
         false => change.change.clone(),
     }
 }
@@ -382,11 +382,17 @@ fn advice(
     guest: GuestId,
     before: &GuestTable,
     after: &GuestTable,
-) -> Vec<String> {
+) -> Vec<Text> {
     let (name, is_pending) = (&after.name, view.state.pending(guest).is_some());
-    let mut all = Vec::from_iter(after.container.as_ref().and_then(|it| it.warning()));
+    let mut all = Vec::from_iter(
+        after
+            .container
+            .as_ref()
+            .and_then(|it| it.warning())
+            .map(Text::from),
+    );
     if is_pending {
-        all.push(format!(
+        all.push(text!(
             "`hearth guest reboot {name}` starts it with its pending changes, and \
              `hearth guest revert {name}` drops them"
         ));
@@ -399,7 +405,7 @@ fn advice(
         } else {
             ""
         };
-        all.push(format!(
+        all.push(text!(
             "volume {volume} is kept: {when}`hearth volume remove {volume}` removes it"
         ));
     }

@@ -14,7 +14,7 @@ use crate::cluster::key_guard::Use;
 use crate::operations::containers::ContainerSettings;
 use crate::operations::guests::lost_images::is_held;
 use crate::workflows::apply::pending_changes;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Result, Text};
 
 /// A guest as it will be at its next start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,7 +29,7 @@ pub struct GuestSettings {
     pub in_file: bool,
     /// Why it cannot be changed, if that is so.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub locked: Option<String>,
+    pub locked: Option<Text>,
     /// Its memory in MiB.
     pub memory_mib: u32,
     /// The number of its vCPUs.
@@ -116,7 +116,7 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
     };
     Ok(GuestSettings {
         guest: name.into(),
-        table: explain_files(&table.to_toml(), &view, newest),
+        table: explain_files(&table.to_toml(), &view, newest).into(),
         pending: pending_changes(&view.state, guest),
         in_file: is_in_file(client, name)?,
         locked: obstacle(&view, guest),
@@ -134,19 +134,21 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
 }
 
 /// Adds a comment to each line that names a file, since the cluster does not know which files its images came from.
-fn explain_files(table: &str, view: &ClusterView, definition: &Definition) -> String {
+fn explain_files(table: &str, view: &ClusterView, definition: &Definition) -> Text {
     let explained = |line: &str| {
         let mut images = definition.images();
         let image = images.find(|it| line.ends_with(&format!("/{}\"", Digest(**it))));
         let comment = match image {
-            Some(it) if is_held(&view.state, it) => " # `hearth apply` fetches it from the cluster",
-            Some(_) => " # no board has it: name your own file",
-            None if line.starts_with("iso = \"") && line.ends_with(".iso\"") => {
-                " # no such file is needed while the volume exists"
+            Some(it) if is_held(&view.state, it) => {
+                text!(" # `hearth apply` fetches it from the cluster")
             }
-            None => "",
+            Some(_) => " # no board has it: name your own file".into(),
+            None if line.starts_with("iso = \"") && line.ends_with(".iso\"") => {
+                " # no such file is needed while the volume exists".into()
+            }
+            None => "".into(),
         };
-        format!("{line}{comment}\n")
+        text!("{line}{comment}\n")
     };
     table.lines().map(explained).collect()
 }

@@ -70,8 +70,8 @@ pub(super) fn fetch_unseen(client: &mut Client, view: &ClusterView) -> Result<Op
     match fetch(client, view) {
         Err(error) if error.code == Code::NotFound && (lacks_only_copy || is_own(client)) => Ok(None),
         Err(error) if error.code == Code::NotFound => Err(Code::NotFound.error(
-            "the cluster's configuration has changed, and no board that answers has it. Bring the missing boards \
-             back, or replace it by yours with `hearth config push`",
+            text!("the cluster's configuration has changed, and no board that answers has it. Bring the missing boards \
+             back, or replace it by yours with `hearth config push`"),
         )),
         fetched => fetched.map(Some),
     }
@@ -84,7 +84,7 @@ pub(super) fn unless_outdated(client: &mut Client, view: &ClusterView) -> Result
         None => Ok(unseen),
         Some(_) if client.is_inside_cluster() => Err(Code::Busy
             .error("the server has yet to load the cluster's new configuration: try again, or see its log")),
-        Some(changes) => Err(Code::Conflict.error(format!(
+        Some(changes) => Err(Code::Conflict.error(text!(
             "{} lacks changes that were made on the page or on another machine: {changes}. `hearth config pull` \
              merges them with your edits, and `hearth config push` discards them. Then repeat this command",
             client.config().path.display()
@@ -166,8 +166,8 @@ impl Request for Push {
         );
         record_pins(client)?;
         store(client, &view, unseen.filter(|_| is_shared), is_shared)?;
-        Ok(Done::new(
-            "the cluster keeps this configuration now; `hearth apply` makes the guests match it",
-        ))
+        Ok(Done::new(text!(
+            "the cluster keeps this configuration now; `hearth apply` makes the guests match it"
+        )))
     }
 }

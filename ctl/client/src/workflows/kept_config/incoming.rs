@@ -135,7 +135,7 @@ impl<'a> Incoming<'a> {
         };
         if is_server && let Err(problems) = hearth_pack::outline(&source) {
             let first = problems.first().map_or("", |it| &it.message);
-            return Err(Code::Configuration.error(format!(
+            return Err(Code::Configuration.error(text!(
                 "the server cannot read the cluster's configuration ({first}): `hearth upgrade` gives it your release"
             )));
         }

@@ -40,12 +40,12 @@ pub fn keep_for_server(client: &mut Client) -> Result<()> {
     match kept {
         Err(error) if Folder(&client.config().path).ancestor_digest()?.is_some() => {
             return Err(error.map_message(|why| {
-                format!(
+                text!(
                     "the changes were made, but the cluster has not stored the configuration: {why}"
                 )
             }));
         }
-        Err(error) => client.note(format!(
+        Err(error) => client.note(text!(
             "the cluster has no copy of this configuration for `hearth config pull`: {error}"
         )),
         Ok(()) => {}
@@ -89,7 +89,7 @@ pub fn unshare(client: &mut Client) {
         }
     });
     if let Err(error) = unshared {
-        client.note(format!(
+        client.note(text!(
             "the cluster's copy of the configuration may still have its secret files: {error}"
         ));
     }

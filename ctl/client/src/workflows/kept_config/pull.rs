@@ -127,8 +127,9 @@ fn take_applied_edition(client: &Client, view: &ClusterView) -> Result<()> {
         lock.edition = applied.saturating_add(1);
         lock.write(path)?;
         client.note(
-            "the cluster has not stored the last changes to its configuration. `hearth apply --dry-run` shows what \
-             this one would undo",
+            text!(
+                "the cluster has not stored the last changes to its configuration. `hearth apply --dry-run` shows what \
+             this one would undo"),
         );
     }
     Ok(())
@@ -143,7 +144,7 @@ fn pull_shared(request: &PullRequest, kept: &Kept, environment: Environment) -> 
         .exists()
         .then(|| request.to.display().to_string());
     if let Some(name) = existing.or(incoming.changes.conflicts.first().cloned()) {
-        return Err(Code::AlreadyExists.error(format!(
+        return Err(Code::AlreadyExists.error(text!(
             "{name} exists: pull into an empty folder, with --to, or bring a configuration up to date with a plain \
              `hearth config pull`. Nothing was written"
         )));
@@ -212,8 +213,9 @@ pub(super) fn held_image(view: &ClusterView, sha256: &str) -> Option<[u8; 32]> {
 pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Kept> {
     let digest = view.state.configuration().ok_or_else(|| {
         Code::NotFound.error(
-            "the cluster keeps no configuration, since `hearth apply` has not run since it was founded or upgraded; \
-             each backup has a copy (`hearth backup restore GUEST --to FOLDER`)",
+            text!(
+                "the cluster keeps no configuration, since `hearth apply` has not run since it was founded or \
+                 upgraded; each backup has a copy (`hearth backup restore GUEST --to FOLDER`)"),
         )
     })?;
     let image = view.state.images.iter().find(|it| it.digest == *digest);
@@ -237,7 +239,7 @@ fn connect(request: &PullRequest, environment: &Environment) -> Result<Client> {
     let name = parse_name(&request.cluster).map_err(|why| {
         Code::InvalidRequest.error(format!("{:?} is no cluster's name: {why}", request.cluster))
     })?;
-    let board = |number| {
+    let board = |number: usize| {
         format!(
             "[[board]]\nname = 'board-{number}'\naddress = '192.0.2.{}/24'\n",
             number + 1

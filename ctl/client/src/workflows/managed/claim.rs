@@ -113,7 +113,7 @@ fn reservation(view: &ClusterView, name: &str) -> Option<SitePlacement> {
 pub(crate) fn refuse_departed(view: &ClusterView, name: &str) -> Result<()> {
     match reservation(view, name) {
         None => Ok(()),
-        Some(_) => Err(Code::Conflict.error(format!(
+        Some(_) => Err(Code::Conflict.error(text!(
             "Kubernetes has managed guest {name} here, and it may now run at another site. Remove it from the \
              configuration, or free its name with `hearth guest release {name}`"
         ))),

@@ -84,7 +84,7 @@ fn require_volumes(client: &mut Client, guest: &str, volumes: &[String]) -> Resu
     for name in volumes {
         let label = volume_name(name)?;
         if disks.iter().all(|it| it.1.volume(&label).is_none()) {
-            return Err(Code::NotFound.error(format!(
+            return Err(Code::NotFound.error(text!(
                 "guest {guest} is gone from this site, and no board that answers has its volume {name}, so it is not \
                  created again. Restore it (`hearth backup restore {guest}`) and adopt it, or delete its manifest to \
                  start over"
@@ -193,7 +193,7 @@ pub fn remove_volumes(
             if expected_boards(&view.state, name).contains(&id) {
                 client.note(format!("kept volume {name} on {board}: a guest has it"));
             } else if keeps_snapshots && snapshots.any(|it| !it.name.starts_with(BACKUP_PREFIX)) {
-                client.note(format!(
+                client.note(text!(
                     "kept volume {name} on {board}, since no backup has its snapshots: `hearth volume remove {name}` \
                      removes it"
                 ));

@@ -68,7 +68,9 @@ impl Observer {
             None => Arc::new(client.view()?),
         };
         if view.leader.is_none() {
-            return Err(Code::NoLeader.error("the cluster has no leader: `hearth status` says why"));
+            return Err(
+                Code::NoLeader.error(text!("the cluster has no leader: `hearth status` says why"))
+            );
         }
         self.view = Some(view.clone());
         let position = |view: &ClusterView| (view.era, view.state.index);
@@ -83,7 +85,7 @@ impl Observer {
             unused_volumes: self.unused_volumes(client, &view, thorough)?,
             placements: view.state.placements.clone(),
             cluster: status.cluster,
-            troubles: status.troubles,
+            troubles: status.troubles.into_iter().map(String::from).collect(),
         };
         Ok(Some((report, self.events.poll_view(client, &view))))
     }
@@ -146,7 +148,7 @@ fn guests<'a>(
             is_stopping: is_leaving || state.forced_shutdown(id).is_some(),
             lacks_image: lost_images::trouble(state, id).is_some(),
             volumes: volumes.collect(),
-            report: guest_report(status, row, explain(id).map(|it| it.in_short())),
+            report: guest_report(status, row, explain(id).map(|it| it.in_short().into())),
         };
         (row.name.clone(), guest)
     })
@@ -168,7 +170,7 @@ fn guest_report(
     let dead = row
         .symptom_id
         .filter(|it| it.is_certain())
-        .and(row.symptom.clone());
+        .and(row.symptom.as_ref().map(|it| it.as_str().to_owned()));
     let symptom = dead.or(silent).or(failing).filter(|_| runs);
     let addresses = row.addresses.iter().take(MAX_ADDRESSES);
     let last_backup = row.last_backup.as_ref().and_then(|it| it.time);
@@ -194,7 +196,7 @@ fn service(service: &ServiceStatus) -> (String, ObservedService) {
         report: ServiceReport {
             state: service.state,
             board: service.announcer.clone(),
-            why: service.trouble().unwrap_or_else(serving),
+            why: service.trouble().map_or_else(serving, String::from),
         },
     };
     (service.name.clone(), observed)

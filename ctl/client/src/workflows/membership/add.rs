@@ -22,9 +22,7 @@ use crate::operations::volumes::{CopiesRequest, plan_copies};
 use crate::plan::executor::{self, Effects, Request, refusal};
 use crate::workflows::kept_config;
 use crate::workflows::upgrade::UpgradeHost;
-use crate::{
-    ActionId, Advice, Client, ClusterView, Code, Done, Plan, Planned, Preview, Result, Wait, Waited,
-};
+use crate::{Client, ClusterView, Code, Done, Plan, Planned, Preview, Result, Text, Wait, Waited};
 
 /// Asks to add a board. If the configuration has it already, what is left to do is done.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -114,13 +112,12 @@ impl Request for AddBoard<'_> {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Found)> {
         let (name, view) = (&self.request.name, client.view()?);
-        parse_name(name)
-            .map_err(|rule| refusal(Code::InvalidRequest, format!("{name}: {rule}")))?;
+        parse_name(name).map_err(|rule| refusal(Code::InvalidRequest, text!("{name}: {rule}")))?;
         let mut file = ConfigurationFile::parse(Source::read(&client.config().path)?)?;
-        let mut steps = Vec::from_iter(self.add_table(client, &mut file)?);
+        let mut steps = Vec::from_iter(self.add_table(client, &mut file)?.map(Text::from));
         let number = client.outline.find(name);
         if number.is_none_or(|it| view.report(it).is_none()) {
-            steps.push(format!(
+            steps.push(text!(
                 "{name} gets its boot package, and joins when it is switched on"
             ));
         }
@@ -133,7 +130,7 @@ impl Request for AddBoard<'_> {
             for &(guest, home) in &single_copies.ready {
                 let guest = view.guest_name(guest);
                 file.place_volumes(&guest, 2, &view.board_name(home));
-                steps.push(format!("guest {guest} gets a second copy of its volumes"));
+                steps.push(text!("guest {guest} gets a second copy of its volumes"));
             }
             steps.extend(single_copies.left_out.iter().cloned());
         }
@@ -160,7 +157,7 @@ impl Request for AddBoard<'_> {
     fn run(&self, client: &mut Client, found: Found, _: &Effects) -> Result<Done> {
         self.add(client, &found).map_err(|error| {
             let name = &self.request.name;
-            error.map_message(|why| format!("{why}. `hearth board add {name}` continues from here"))
+            error.map_message(|why| text!("{why}. `hearth board add {name}` continues from here"))
         })
     }
 }
@@ -228,13 +225,13 @@ impl AddBoard<'_> {
         client.notes(&next);
 
         let unfinished =
-            format!("{name} is not added yet. `hearth board add {name}` continues from here");
+            text!("{name} is not added yet. `hearth board add {name}` continues from here");
         if !wait.waits() {
             return Ok(Done::new(unfinished));
         }
         let mut waited = wait_until(client, wait.timeout(), &mut |view| {
-            let has_joined = view.state.tenure(board).0 != 0 && view.report(board).is_some();
-            Vec::from_iter((!has_joined).then(|| format!("waiting for {name} to join")))
+            let has_joined = view.is_member(board) && view.report(board).is_some();
+            Vec::from_iter((!has_joined).then(|| text!("waiting for {name} to join")))
         })?;
         if waited == Waited::Complete {
             // An outage may have spoilt the first attempt, and a pulled configuration would then lack the board.
@@ -262,7 +259,7 @@ struct SingleCopies {
     /// Those that can get a second copy now, and their boards.
     ready: Vec<(GuestId, BoardId)>,
     /// For each of the others, why it cannot, and what to do.
-    left_out: Vec<String>,
+    left_out: Vec<Text>,
 }
 
 impl SingleCopies {
@@ -283,7 +280,7 @@ impl SingleCopies {
                 let why = "it has a local volume that is read-only";
                 found
                     .left_out
-                    .push(format!("guest {name} keeps one copy, since {why}"));
+                    .push(text!("guest {name} keeps one copy, since {why}"));
                 continue;
             };
             let is_on_disk =
@@ -292,15 +289,15 @@ impl SingleCopies {
                 _ if let Some(next) = state.pending(id) => match state.replica_plan(id, next) {
                     // Its pending change brings the second copy.
                     Some(_) => continue,
-                    None => format!("Apply its pending change with `hearth guest reboot {name}`"),
+                    None => text!("Apply its pending change with `hearth guest reboot {name}`"),
                 },
                 Phase::Starting | Phase::Leaving => "Wait until it has started or stopped".into(),
                 Phase::Unowned if !volumes.iter().all(is_on_disk) => {
                     let remedy = match has_run(state, id) {
-                        true => "Put that disk back or restore a backup",
-                        false => "Create them with `hearth apply`",
+                        true => "Put that disk back or restore a backup".into(),
+                        false => text!("Create them with `hearth apply`"),
                     };
-                    format!(
+                    text!(
                         "Its volumes are missing on {}. {remedy}",
                         view.board_name(home)
                     )
@@ -310,8 +307,8 @@ impl SingleCopies {
                     continue;
                 }
             };
-            let add = Advice::new(ActionId::AddCopy, Some(&volume.name));
-            (found.left_out).push(format!(
+            let add = advice!("hearth volume copies {} 2", volume.name);
+            (found.left_out).push(text!(
                 "guest {name} keeps one copy for now. {first_step}, and then run {add}"
             ));
         }

@@ -17,7 +17,7 @@ use crate::operations::volumes::reclaimable::left_on;
 use crate::operations::volumes::{CopiesRequest, MoveRequest, plan_copies, plan_move};
 use crate::plan::executor::{Effects, refusal};
 use crate::workflows::apply::can_take_copy;
-use crate::{Client, ClusterView, Code, Loss, Plan, Planned, Result, Wait};
+use crate::{Advice, Client, ClusterView, Code, Loss, Plan, Planned, Result, Text, Wait};
 
 /// What becomes of a guest's volumes on the board.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,18 +107,18 @@ impl Evacuation {
                 wait,
             };
             let plan = plan_migrate(client, &request)?;
-            execute(client, plan, approved, &format!("hearth migrate {guest}"))?;
+            execute(client, plan, approved, &advice!("hearth migrate {guest}"))?;
         }
         let waited = wait_until(client, None, &mut |view| {
             let mut pending = removal_blockers(view, board);
             // The copies of a guest cannot change while it starts.
             let guests = self.guests().filter_map(|it| view.guest_named(it).ok());
             let starting = guests.filter(|it| is_starting(view, *it));
-            pending.extend(starting.map(|it| format!("{} is starting", view.guest_name(it))));
+            pending.extend(starting.map(|it| text!("{} is starting", view.guest_name(it))));
             pending
         })?;
         if let Some(code) = waited.code() {
-            return Err(code.error(format!("{} still has guests", self.name)));
+            return Err(code.error(text!("{} still has guests", self.name)));
         }
         for (guest, fate) in &self.volumes {
             match self.release_copy(client, guest, *fate, approved) {
@@ -177,7 +177,7 @@ impl Evacuation {
                     client,
                     plan,
                     approved,
-                    &format!("hearth volume move {guest} --from {}", self.name),
+                    &advice!("hearth volume move {guest} --from {}", self.name),
                 )
             }
             (Fate::DropCopy(copies), Some(volume)) => {
@@ -193,7 +193,7 @@ impl Evacuation {
                     client,
                     plan,
                     approved,
-                    &format!("hearth volume copies {volume} {copies}"),
+                    &advice!("hearth volume copies {volume} {copies}"),
                 )
             }
             (Fate::Migrate | Fate::DropCopy(_), _) => Ok(()),
@@ -206,7 +206,7 @@ fn execute<R>(
     client: &mut Client,
     plan: Planned<R>,
     approved: &Effects,
-    command: &str,
+    command: &Advice,
 ) -> Result<()>
 where
     Planned<R>: Plan,
@@ -218,7 +218,7 @@ where
     };
     match plan.destroys.iter().find(|it| !is_approved(it)) {
         Some(loss) => {
-            Err(Code::ConfirmationRequired.error(format!("{loss}. If you agree, run `{command}`")))
+            Err(Code::ConfirmationRequired.error(text!("{loss}. If you agree, run {command}")))
         }
         None => plan.execute(client).map(drop),
     }
@@ -252,43 +252,43 @@ fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
 }
 
 /// Why a guest keeps the board from being removed, and what to do.
-fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>) -> Option<String> {
+fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>) -> Option<Text> {
     let (state, guest, name) = (&view.state, view.guest_name(id), view.board_name(board));
     let is_here = view.owner(id) == Some(board) && view.is_active(id);
     if state.guest(id)?.settings.allowed == BoardSet::of(board) {
-        return Some(format!(
+        return Some(text!(
             "guest {guest} may run only on {name}. Change its `allowed`, or delete it"
         ));
     }
     if let Some(advice) = view.arm_advice(board).filter(|_| is_here) {
-        return Some(format!("guest {guest} waits for {name}. {advice}"));
+        return Some(text!("guest {guest} waits for {name}. {advice}"));
     }
     let has_data_elsewhere = !state.with_data(id).without(board).is_empty();
-    let pending = format!(
+    let pending = text!(
         "guest {guest} has volumes on {name}, or had when its pending change was made. Run `hearth guest reboot {guest}` \
          or `hearth guest revert {guest}` first"
     );
     let is_tied = |next: &Definition| next.stored().any(|it| state.boards_of(it).has(board));
     match fate {
         None if state.pending(id).is_some_and(is_tied) => Some(pending),
-        Some(Fate::Migrate | Fate::MoveStopped) if !view.is_heard(board) => Some(format!(
+        Some(Fate::Migrate | Fate::MoveStopped) if !view.is_heard(board) => Some(text!(
             "guest {guest} has its only volumes on {name}, which does not answer. `hearth backup restore {guest}` \
              continues from its last backup; `hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give \
              it up"
         )),
         Some(Fate::MoveCopy | Fate::DropCopy(_)) if !view.is_heard(board) && !has_data_elsewhere => {
-            Some(format!(
+            Some(text!(
                 "only {name} has all the data of guest {guest}. If it is gone for good, {}",
                 fallback::without(view, id, BoardSet::of(board))
             ))
         }
         Some(_) if state.pending(id).is_some() => Some(pending),
-        Some(Fate::DropCopy(1)) if state.protection_state(id).wanted != Protection::None => Some(format!(
+        Some(Fate::DropCopy(1)) if state.protection_state(id).wanted != Protection::None => Some(text!(
             "guest {guest} is protected, and would have one copy left. Run `hearth protect {guest} --off` first"
         )),
         Some(Fate::Migrate | Fate::MoveStopped) => None,
         _ => (is_here && !fits_elsewhere(state, id, board)).then(|| {
-            format!("no other board can run guest {guest} (`hearth why {guest}`). Stop it, or free memory")
+            text!("no other board can run guest {guest} (`hearth why {guest}`). Stop it, or free memory")
         }),
     }
 }

@@ -83,8 +83,7 @@ impl Request for RemoveBoard<'_> {
         }
         let others = || client.outline.used().filter(|it| it.name.as_str() != name);
         if others().all(|it| it.witness) {
-            let why =
-                format!("{name} is the last board. `hearth shutdown` switches the cluster off");
+            let why = text!("{name} is the last board. `hearth shutdown` switches the cluster off");
             return Err(refusal(Code::Conflict, why));
         }
         let witnesses = Vec::from_iter(others().filter(|it| it.witness));
@@ -92,7 +91,7 @@ impl Request for RemoveBoard<'_> {
             .first()
             .filter(|_| 2 * witnesses.len() >= others().count())
         {
-            let why = format!(
+            let why = text!(
                 "a cluster needs more boards than witnesses. Run `hearth board remove {}` first",
                 witness.name
             );
@@ -107,11 +106,11 @@ impl Request for RemoveBoard<'_> {
         repack::check(client, &view, self.host, &edited, board)?;
         effects.steps.extend([
             match board.or(client.outline.find(name)) {
-                Some(_) => format!(
+                Some(_) => text!(
                     "{name} is removed from the cluster and from {}",
                     edited.path.display()
                 ),
-                None => format!("no board is called {name}, so none is removed"),
+                None => text!("no board is called {name}, so none is removed"),
             },
             "the other boards get new boot packages; none of them restarts".into(),
         ]);
@@ -123,7 +122,7 @@ impl Request for RemoveBoard<'_> {
             .map_err(|error| {
                 let name = &self.name;
                 error.map_message(|why| {
-                    format!("{why}. `hearth board remove {name}` continues from here")
+                    text!("{why}. `hearth board remove {name}` continues from here")
                 })
             })
     }
@@ -215,10 +214,10 @@ impl RemoveBoard<'_> {
         }
         Ok(Done::after(
             waited,
-            format!(
+            text!(
                 "{name} is removed: switch it off. Its SD card still has the cluster's key, so erase it"
             ),
-            format!(
+            text!(
                 "{name} is removed, but leave it on until `hearth status` no longer counts its vote:"
             ),
         ))
@@ -233,7 +232,7 @@ fn dismiss(client: &mut Client, board: BoardId, name: &str) -> Result<()> {
         }
         match client.propose(Operation::Dismiss { board })? {
             Outcome::Refused { why: Denied::Busy } => {
-                Ok(vec![format!("{name} is handing its work over")])
+                Ok(vec![text!("{name} is handing its work over")])
             }
             outcome => accepted(outcome).map(|_| Vec::new()),
         }

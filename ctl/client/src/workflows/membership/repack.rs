@@ -59,26 +59,28 @@ pub fn check(
     }
     require_leader(view)?;
     if lock.edition < view.state.settings.edition {
-        let why =
-            "a newer configuration than this one has been applied. `hearth config pull` gets it";
+        let why = text!(
+            "a newer configuration than this one has been applied. `hearth config pull` gets it"
+        );
         return Err(refusal(Code::Conflict, why));
     }
     if wanted.settings.lease_ms != view.state.settings.lease_ms {
-        let why =
-            "the boards do not have the file's `failover_timeout` yet. Run `hearth upgrade` first";
+        let why = text!(
+            "the boards do not have the file's `failover_timeout` yet. Run `hearth upgrade` first"
+        );
         return Err(refusal(Code::Conflict, why));
     }
     let (current, _) = check_configuration(client, &Source::read(&edited.path)?)?;
     for (board, entry) in view.state.boards().filter(|it| Some(it.0) != except) {
         let name = &entry.name;
         if wanted.board(board).is_none() {
-            let why = format!(
+            let why = text!(
                 "{name} is in the cluster, but not in the file. Run `hearth board remove {name}` first"
             );
             return Err(refusal(Code::Conflict, why));
         }
         if view.report(board).is_none() {
-            let why = format!(
+            let why = text!(
                 "{name} does not answer, and needs a new boot package. Bring it back first. If it is gone for good, \
                  remove it from the file, and run `hearth apply` and `hearth upgrade`"
             );
@@ -86,7 +88,7 @@ pub fn check(
         }
         if view.has_other_settings(board, &current) {
             // They would get no trial boot, and the board nothing to go back to.
-            let why = format!(
+            let why = text!(
                 "the file has other settings for {name} than it runs with. Run `hearth upgrade` first"
             );
             return Err(refusal(Code::Conflict, why));
@@ -147,7 +149,7 @@ fn announce(client: &mut Client, board: BoardId, package: PackageOutline) -> Res
         let reported = client.peers(board)?.map(|it| it.status.manifest);
         let has_it = reported == Some(package.digest);
         Ok(Vec::from_iter((!has_it).then(|| {
-            format!("{name} does not report its new package yet")
+            text!("{name} does not report its new package yet")
         })))
     })?;
     waited.code().map_or(Ok(()), |code| {
@@ -163,6 +165,6 @@ pub fn wait_for_voters(client: &mut Client, wanted: &FullClusterState) -> Result
         let voters: BoardSet = membership.members().map(|it| it.1).collect();
         let has_changed =
             view.leader.is_some() && voters == wanted && membership.boards() == wanted;
-        Vec::from_iter((!has_changed).then(|| "waiting for the voters to change".to_string()))
+        Vec::from_iter((!has_changed).then(|| "waiting for the voters to change".into()))
     })
 }

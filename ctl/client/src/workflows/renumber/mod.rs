@@ -20,12 +20,13 @@ use toml_edit::{Formatted, Item, KeyMut};
 
 use crate::cluster::submit::submit;
 use crate::operations::load::{check_configuration, document_of};
+use crate::operations::volumes::disks::hosts;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::create::configuration;
 use crate::workflows::edit::{Edit, EditRequest, Settings, is_in_file, plan_edit};
 use crate::workflows::kept_config;
 use crate::workflows::server_guest;
-use crate::{Client, Code, Plan as _, Planned, Result};
+use crate::{Client, Code, Plan as _, Planned, Result, Text};
 use mapping::{Mapping, parse_subnet};
 
 /// The keys whose values hold the addresses of the cluster itself. Those of repositories and the like do not follow it.
@@ -111,7 +112,18 @@ impl Request for RenumberRequest {
             changes: Ok(Vec::new()),
         };
         rewriter.visit_document_mut(&mut document);
-        let mut steps = rewriter.changes.map_err(|it| refusal(it.code, it))?;
+        let changes = rewriter.changes.map_err(|it| refusal(it.code, it))?;
+        let absent = hosts(&view)
+            .into_iter()
+            .find(|it| view.report(*it).is_none());
+        if let Some(board) = absent.filter(|_| !changes.is_empty()) {
+            let board = view.board_name(board);
+            let why = format!(
+                "{board} does not answer, and would be left in the old subnet: bring it back first"
+            );
+            return Err(refusal(Code::Unreachable, why));
+        }
+        let mut steps = Vec::from_iter(changes.into_iter().map(Text::from));
         let unmanaged = [
             service_changes(&view.state, &mapping)?,
             guest_changes(client, &view.state, &mapping)?,
@@ -165,7 +177,7 @@ impl VisitMut for Rewriter<'_> {
 
 /// A new address for something that the file does not describe.
 struct UnmanagedChange {
-    text: String,
+    text: Text,
     action: Action,
 }
 
@@ -178,10 +190,10 @@ enum Action {
 
 impl UnmanagedChange {
     /// Kubernetes would undo the `action`, so its objects only get advice.
-    fn new(text: String, manager: Manager, action: Action) -> Self {
+    fn new(text: Text, manager: Manager, action: Action) -> Self {
         match manager {
             Manager::Kubernetes => Self {
-                text: format!("{text}, once you change that in Kubernetes"),
+                text: text!("{text}, once you change that in Kubernetes"),
                 action: Action::Advise,
             },
             _ => Self { text, action },
@@ -213,7 +225,7 @@ fn guest_changes(
                 restart: true,
             };
             add(
-                format!("guest {name} restarts with {text}"),
+                text!("guest {name} restarts with {text}"),
                 state.manager(id),
                 Action::Edit(request.into()),
             );
@@ -225,7 +237,7 @@ fn guest_changes(
             .filter_map(|it| it.address.as_ref());
         for old in further.filter(|it| mapping.from.contains(it.address.into())) {
             let old = Ipv4Addr::from(old.address);
-            let text = format!(
+            let text = text!(
                 "guest {name} keeps {old} on a further NIC: `hearth guest nic` replaces that"
             );
             add(text, Manager::Command, Action::Advise);
@@ -249,7 +261,7 @@ fn service_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<Un
         {
             range.first = nic_address(&range.first, mapping)?;
             let (name, first) = (spec.name.clone(), Ipv4Addr::from(range.first.address));
-            let text = format!(
+            let text = text!(
                 "new members of group {name} get addresses from {first} on. `hearth group {name} --restart` replaces \
                  the others"
             );
@@ -275,7 +287,7 @@ fn service_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<Un
         );
         if new != old {
             spec.address = new.octets();
-            let text = format!("service {}: {old} becomes {new}", spec.name);
+            let text = text!("service {}: {old} becomes {new}", spec.name);
             add(
                 text,
                 spec.manager,
@@ -325,7 +337,7 @@ fn nic_address(old: &NicAddress, mapping: &Mapping) -> Result<NicAddress> {
 ///
 /// # Errors
 /// The cluster refuses an address.
-pub fn renumber_services(client: &mut Client, request: &RenumberRequest) -> Result<Vec<String>> {
+pub fn renumber_services(client: &mut Client, request: &RenumberRequest) -> Result<Vec<Text>> {
     let changes = service_changes(&client.view()?.state, &request.mapping(client)?)?;
     carry_out(client, changes)
 }
@@ -334,7 +346,7 @@ pub fn renumber_services(client: &mut Client, request: &RenumberRequest) -> Resu
 ///
 /// # Errors
 /// The cluster refuses an address, or a guest does not start again.
-pub fn renumber_guests(client: &mut Client, request: &RenumberRequest) -> Result<Vec<String>> {
+pub fn renumber_guests(client: &mut Client, request: &RenumberRequest) -> Result<Vec<Text>> {
     let view = client.view()?;
     let changes = guest_changes(client, &view.state, &request.mapping(client)?)?;
     let mut left = carry_out(client, changes)?;
@@ -342,7 +354,7 @@ pub fn renumber_guests(client: &mut Client, request: &RenumberRequest) -> Result
     Ok(left)
 }
 
-fn carry_out(client: &mut Client, changes: Vec<UnmanagedChange>) -> Result<Vec<String>> {
+fn carry_out(client: &mut Client, changes: Vec<UnmanagedChange>) -> Result<Vec<Text>> {
     let mut left = Vec::new();
     for UnmanagedChange { text, action } in changes {
         client.step(&text);

@@ -24,7 +24,7 @@ use crate::workflows::edit::{Edit, EditRequest, Settings, plan_edit};
 use crate::workflows::in_cluster::{self, SignIn};
 use crate::workflows::kept_config;
 use crate::workflows::update::UpdateRequest;
-use crate::{Client, ClusterView, Code, Loss, LossKind, Plan as _, Planned, Result, Wait};
+use crate::{Client, ClusterView, Code, Loss, LossKind, Plan as _, Planned, Result, Text, Wait};
 
 const DEFAULT_NAME: &str = "server";
 const DEFAULT_MEMORY_MIB: u32 = 512;
@@ -62,7 +62,7 @@ pub struct Installed {
     #[serde(flatten)]
     pub sign_in: SignIn,
     /// What is left to set up.
-    pub advice: Vec<String>,
+    pub advice: Vec<Text>,
 }
 
 /// A checked [`InstallRequest`].
@@ -135,7 +135,7 @@ impl Request for Install {
         }
         start(client).map_err(|error| {
             error.map_message(|why| {
-                format!(
+                text!(
                     "{why}\nThe server is not ready. `hearth server install` continues from here, and \
                      `hearth server remove` deletes it"
                 )
@@ -147,8 +147,7 @@ impl Request for Install {
 impl Install {
     fn check_new(&self, client: &mut Client, nic: &NicAddress) -> Result<(Effects, Changes)> {
         let Some(archive) = &self.request.archive else {
-            let why =
-                format!("the server's image hearth-server.tar was not found. {BUILD_ARCHIVE}");
+            let why = text!("the server's image hearth-server.tar was not found. {BUILD_ARCHIVE}");
             return Err(refusal(Code::File, why));
         };
         let name = self.request.name.as_deref().unwrap_or(DEFAULT_NAME);
@@ -200,7 +199,7 @@ impl Install {
     ) -> Result<(Effects, Changes)> {
         let name = view.guest_name(guest);
         if let Some(other) = self.request.name.as_ref().filter(|it| **it != name) {
-            let why = format!(
+            let why = text!(
                 "the cluster has its server already. `hearth guest rename {name} {other}` renames it"
             );
             return Err(refusal(Code::AlreadyExists, why));
@@ -208,7 +207,7 @@ impl Install {
         let (mut steps, mut losses, mut changes) = (Vec::new(), Vec::new(), Changes::default());
         if view.state.granted_guest != Some(guest) {
             // As a loss, this needs a confirmation.
-            let text = format!(
+            let text = text!(
                 "the existing guest {name} gets the cluster's key. Unless it is from an installation of yours, run \
                  `hearth server remove` first"
             );
@@ -265,9 +264,7 @@ fn start(client: &mut Client) -> Result<Installed> {
     let mut advice = status::advice(client, &view, guest);
     advice.extend(credential_advice(client));
     advice.extend(remove::leftovers(client, &view)?.iter().map(|it| {
-        format!(
-            "volume {it} is left from an earlier server. `hearth volume remove {it}` removes it"
-        )
+        text!("volume {it} is left from an earlier server. `hearth volume remove {it}` removes it")
     }));
     Ok(Installed {
         guest: name,
@@ -281,20 +278,20 @@ fn wait_for_link(client: &mut Client, name: &str) -> Result<SignIn> {
     let waited = wait_for(client, Some(START_TIMEOUT), &mut |client| {
         match remote::link(client) {
             Err(error) if error.code == Code::Busy => {
-                return Ok(vec![format!("{name} is starting")]);
+                return Ok(vec![text!("{name} is starting")]);
             }
             other => sign_in = Some(other?),
         }
         Ok(Vec::new())
     })?;
     sign_in.ok_or_else(|| {
-        let why = format!("{name} does not listen yet. `hearth guest logs {name}` may say why");
+        let why = text!("{name} does not listen yet. `hearth guest logs {name}` may say why");
         waited.code().unwrap_or(Code::Timeout).error(why)
     })
 }
 
 /// The configuration does not name the files of ssh and sendmail, so they are not sent.
-fn credential_advice(client: &Client) -> impl Iterator<Item = String> {
+fn credential_advice(client: &Client) -> impl Iterator<Item = Text> {
     let repositories = client.outline.backup.repositories();
     let uses_ssh = repositories
         .iter()
@@ -309,5 +306,5 @@ fn credential_advice(client: &Client) -> impl Iterator<Item = String> {
             "mail needs an SMTP server. Enter it in the target's settings on the page, under Events, Notifications",
         ),
     ];
-    advice.into_iter().flatten().map(String::from)
+    advice.into_iter().flatten().map(Text::from)
 }

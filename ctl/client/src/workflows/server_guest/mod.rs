@@ -14,7 +14,7 @@ mod upkeep;
 use cluster_proto::ids::GuestId;
 
 use crate::cluster::key_guard::server_guest;
-use crate::{ClusterView, Code, Result};
+use crate::{ClusterView, Code, Phrase, Result};
 
 pub use install::{InstallPlan, InstallRequest, Installed, plan_install};
 pub use remove::{RemoveServerPlan, plan_remove};
@@ -24,15 +24,19 @@ pub(crate) use upkeep::refuse_unencrypted_upgrade;
 pub use upkeep::{plan_image_update, refresh};
 
 /// The remedy for most of what can be wrong with a server guest.
-const REPAIR: &str = "`hearth server install` repairs that";
+static REPAIR: Phrase = Phrase::new(|| text!("`hearth server install` repairs that"));
 /// The remedy for a missing archive.
-pub const BUILD_ARCHIVE: &str = "Download it from this version's release. In a checkout, `scripts/setup server-image` \
-     and `scripts/package server` build it. Then give its path to `hearth server install` with --archive";
+pub static BUILD_ARCHIVE: Phrase = Phrase::new(|| {
+    text!(
+        "Download it from this version's release. In a checkout, `scripts/setup server-image` \
+     and `scripts/package server` build it. Then give its path to `hearth server install` with --archive"
+    )
+});
 
 fn find(view: &ClusterView) -> Result<GuestId> {
     server_guest(&view.state).ok_or_else(|| {
         Code::NotFound.error(
-            "the cluster has no server guest. `hearth server install` with a free --address creates one",
+            text!("the cluster has no server guest. `hearth server install` with a free --address creates one"),
         )
     })
 }

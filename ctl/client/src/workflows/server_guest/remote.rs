@@ -45,7 +45,7 @@ pub fn link(client: &mut Client) -> Result<SignIn> {
 pub fn probe(client: &mut Client) -> Result<()> {
     let answer = call::<IgnoredAny>(client, &["hearth", "guest", "list", "--json"], &[]);
     answer.map(drop).map_err(|error| {
-        error.map_message(|why| format!("the server cannot query the cluster ({why})"))
+        error.map_message(|why| text!("the server cannot query the cluster ({why})"))
     })
 }
 
@@ -54,7 +54,7 @@ pub fn require_encryption(client: &Client, view: &ClusterView) -> Result<()> {
     const REASON: &str =
         "the server holds the cluster's key, so its memory and volume must be encrypted in transit";
     if !client.outline.encrypt {
-        return Err(Code::Configuration.error(format!(
+        return Err(Code::Configuration.error(text!(
             "{REASON}. Remove `encrypt = false` from {}, and run `hearth upgrade`",
             client.config().path.display()
         )));
@@ -66,7 +66,7 @@ pub fn require_encryption(client: &Client, view: &ClusterView) -> Result<()> {
     });
     match &Vec::from_iter(in_the_clear.map(|it| it.1.name.to_string()))[..] {
         [] => Ok(()),
-        names => Err(Code::Conflict.error(format!(
+        names => Err(Code::Conflict.error(text!(
             "{REASON}, and encryption is not in effect on {}. Run `hearth upgrade`",
             listed(names, "and")
         ))),
@@ -82,7 +82,7 @@ fn call<T: DeserializeOwned>(client: &mut Client, command: &[&str], input: &[u8]
     let answer = match output.exit_code {
         0 => serde_json::from_str(&output.stdout).map(Ok),
         _ => serde_json::from_str(&output.stdout)
-            .map(|it: Error| Err(it.code.error(plain_line(&it.message)))),
+            .map(|it: Error| Err(it.code.error(plain_line(it.message.as_str())))),
     };
     answer.unwrap_or_else(|_| {
         Err(Code::Failed.error(format!(

@@ -11,7 +11,7 @@ use crate::operations::volumes::disks::{disks, expected_boards};
 use crate::operations::volumes::{self, RemoveRequest};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::workflows::kept_config;
-use crate::{Client, ClusterView, Done, Loss, LossKind, Plan as _, Planned, Result};
+use crate::{Client, ClusterView, Done, Loss, LossKind, Plan as _, Planned, Result, Text};
 
 /// The removal of the server guest.
 #[derive(Debug)]
@@ -71,18 +71,18 @@ impl Request for RemoveServer {
             None => "the cluster has no server guest".into(),
         }];
         for name in leftovers {
-            done.push(format!("removed volume {name}"));
+            done.push(text!("removed volume {name}"));
             let boards = Vec::new();
             volumes::plan_remove(client, &RemoveRequest { name, boards })?.execute(client)?;
         }
         kept_config::unshare(client);
-        Ok(Done::new(done.join("\n")))
+        Ok(Done::new(Text::join(&done, "\n")))
     }
 }
 
 fn delete(client: &mut Client, guest: GuestId, name: &str) -> Result<Done> {
     if let Some(code) = stopping::stop(client, guest)?.code() {
-        return Err(code.error(format!(
+        return Err(code.error(text!(
             "{name} is stopping, and nothing is deleted yet. `hearth server remove` continues from here, and \
              `hearth server install` starts it again"
         )));

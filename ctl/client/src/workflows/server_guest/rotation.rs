@@ -46,7 +46,7 @@ fn describe(deletion: &Planned<DeleteSnapshotRequest>) -> String {
 
 /// A rotation must not depend on the server guest, so this is no error.
 fn note_kept_snapshot(client: &Client, why: &Error) {
-    client.note(format!(
+    client.note(text!(
         "a snapshot of the server guest may still hold the former key ({why}). Delete it later"
     ));
 }
@@ -66,7 +66,7 @@ impl Plan for RotationEndPlan {
         let steps = self
             .snapshots
             .iter()
-            .map(|it| format!("delete {}", describe(it)));
+            .map(|it| text!("delete {}", describe(it)));
         preview.steps.extend(steps);
         let losses = self.snapshots.iter().flat_map(|it| it.preview().destroys);
         preview.destroys.extend(losses);
@@ -79,13 +79,13 @@ impl Plan for RotationEndPlan {
         for deletion in self.snapshots {
             let snapshot = describe(&deletion);
             match deletion.execute(client) {
-                Ok(_) => remarks.push(format!("deleted {snapshot}")),
+                Ok(_) => remarks.push(text!("deleted {snapshot}")),
                 Err(why) => note_kept_snapshot(client, &why),
             }
         }
         let mut done = self.key.execute(client)?;
         remarks.extend(refresh(client));
-        done.done.extend(remarks.iter().map(|it| format!("\n{it}")));
+        done.done.extend(remarks.iter().map(|it| text!("\n{it}")));
         Ok(done)
     }
 }

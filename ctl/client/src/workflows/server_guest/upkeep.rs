@@ -10,21 +10,21 @@ use crate::operations::containers::{templates, wait_started};
 use crate::plan::executor::refusal;
 use crate::workflows::edit::image::ImageVersion;
 use crate::workflows::update::{UpdateRequest, plan_update};
-use crate::{Client, ClusterView, Code, Error, Planned, Result};
+use crate::{Client, ClusterView, Code, Error, Planned, Result, Text};
 
 /// How long a server that has just been restarted may take to boot.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Gives the server guest, if there is one, the keys that the client's files hold now, and the boards' addresses.
 /// Returns what to do if that has failed.
-pub fn refresh(client: &mut Client) -> Option<String> {
+pub fn refresh(client: &mut Client) -> Option<Text> {
     let name = name(client)?;
     let sent = wait_started(client, &name, BOOT_TIMEOUT).and_then(|()| remote::deliver(client));
     let Err(why) = sent else {
-        client.step(format!("guest {name} has the current key and addresses"));
+        client.step(text!("guest {name} has the current key and addresses"));
         return None;
     };
-    Some(format!(
+    Some(text!(
         "guest {name} may lack the current key or addresses ({why}). `hearth server install` sends them"
     ))
 }
@@ -41,7 +41,7 @@ pub fn plan_image_update(
         (None, _) => Ok(None),
         (Some(name), Some(archive)) => image_update(client, &name, archive),
         (Some(_), None) => {
-            Err(Code::File.error(format!("hearth-server.tar was not found. {BUILD_ARCHIVE}")))
+            Err(Code::File.error(text!("hearth-server.tar was not found. {BUILD_ARCHIVE}")))
         }
     }
 }
@@ -76,7 +76,7 @@ pub fn refuse_unencrypted_upgrade(client: &Client, view: &ClusterView) -> Result
     match server_guest(&view.state).filter(|_| !client.outline.encrypt) {
         Some(guest) => Err(refusal(
             Code::Conflict,
-            format!(
+            text!(
                 "guest {} holds the cluster's key, so [cluster] cannot have `encrypt = false`. Remove that, or run \
                  `hearth server remove` first",
                 view.guest_name(guest)

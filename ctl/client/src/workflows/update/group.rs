@@ -14,7 +14,7 @@ use crate::plan::executor::Effects;
 use crate::workflows::apply::one_group::require_applied;
 use crate::workflows::edit::image::{ImageVersion, swap_group_image};
 use crate::workflows::kept_config;
-use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Result, Waited};
+use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Result, Text, Waited};
 
 pub(crate) struct GroupUpdate {
     name: String,
@@ -45,7 +45,7 @@ impl GroupUpdate {
         )?;
         // An interrupted update leaves outdated members.
         if images.old == images.new && (group.outdated & group.active()).is_empty() {
-            return Ok(images.up_to_date(&name, ""));
+            return Ok(images.up_to_date(&name, &Text::default()));
         }
         // After such an update, the template already has an image that has yet to prove itself.
         let proven = group.outdated & view.state.ready_members(id);
@@ -88,9 +88,9 @@ impl GroupUpdate {
                 let done = format!("all members of {name} run {}", describe(&self.images.new));
                 Ok(self.images.answer(name, done, None))
             }
-            Waited::Cancelled(_) => Err(self.abort(client, Code::Cancelled, "cancelled")),
+            Waited::Cancelled(_) => Err(self.abort(client, Code::Cancelled, &"cancelled".into())),
             Waited::TimedOut(pending) => {
-                let why = pending.join("; ") + &self.last_end(client).unwrap_or_default();
+                let why = Text::join(&pending, "; ") + &self.last_end(client).unwrap_or_default();
                 Err(self.abort(client, Code::Timeout, &why))
             }
         }
@@ -111,16 +111,16 @@ impl GroupUpdate {
             .map(drop)
     }
 
-    fn abort(&self, client: &mut Client, code: Code, why: &str) -> Error {
+    fn abort(&self, client: &mut Client, code: Code, why: &Text) -> Error {
         let (name, old) = (&self.name, &self.fallback);
         let outcome = match client.uncancellable(|client| self.roll_to(client, old)) {
-            Ok(()) => format!(
+            Ok(()) => text!(
                 "{name} is rolling to {}: `hearth group {name}` shows how far it is",
                 describe(old)
             ),
-            Err(error) => format!("{name} could not go back: {error}"),
+            Err(error) => text!("{name} could not go back: {error}"),
         };
-        code.error(format!("the update has failed, and {outcome}\n{why}"))
+        code.error(text!("the update has failed, and {outcome}\n{why}"))
     }
 
     /// Describes how one of the new members has ended.

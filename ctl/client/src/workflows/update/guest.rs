@@ -21,7 +21,7 @@ use crate::operations::snapshots::{RollbackRequest, TakeSnapshotRequest, plan_ro
 use crate::plan::executor::{Effects, refusal, refuse_if_cancelled};
 use crate::workflows::compose::order;
 use crate::workflows::edit::image::{StoredImage, check_swap, swap_image};
-use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Plan as _, Planned, Result};
+use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Plan as _, Planned, Result, Text};
 
 pub(crate) struct GuestUpdate {
     request: UpdateRequest,
@@ -53,7 +53,7 @@ impl GuestUpdate {
         let name = &request.guest;
         client.permit(view, guest, Use::Stop)?;
         if let Some(group) = view.state.group_of(guest).map(|it| view.group_name(it)) {
-            let why = format!(
+            let why = text!(
                 "{name} is a member of a group: `hearth guest update {group}` updates all members"
             );
             return Err(refusal(Code::Conflict, why));
@@ -62,12 +62,12 @@ impl GuestUpdate {
         let earlier = EarlierSnapshots::list(client, name)?;
         let digest = match request.back {
             true => Some(earlier.previous_digest().ok_or_else(|| {
-                let why = format!(
+                let why = text!(
                     "{name} has no update to undo: it has had none that succeeded, or that snapshot was deleted. If \
                      you have backups, `hearth backup restore {name}` returns to one"
                 );
-                let accept = format!(". `hearth guest exec {name} -- hearth-compose accept` ends a trial of an update");
-                refusal(Code::NotFound, why + if settings.is_compose { &accept } else { "" })
+                let accept = text!(". `hearth guest exec {name} -- hearth-compose accept` ends a trial of an update");
+                refusal(Code::NotFound, why + if settings.is_compose { accept } else { Text::default() })
             })?),
             false => request.digest.clone(),
         };
@@ -129,7 +129,7 @@ impl GuestUpdate {
             && image.digest != self.images.old.digest
             && StoredImage::find(client, view, self.guest, &image.digest)?.is_missing()
         {
-            let why = format!(
+            let why = text!(
                 "no board that answers has the earlier image, {}. `hearth guest update {name} --back --container \
                  IMAGE` pulls that digest again",
                 describe(image)
@@ -139,44 +139,44 @@ impl GuestUpdate {
         Ok(())
     }
 
-    fn why_projects_must_wait(&self, is_on_trial: bool) -> String {
+    fn why_projects_must_wait(&self, is_on_trial: bool) -> Text {
         let name = &self.request.guest;
         let way_out = match self.earlier.previous_digest() {
             Some(_) => self.way_back(),
-            None => format!(
+            None => text!(
                 "its snapshot is gone: `hearth guest exec {name} -- hearth-compose accept` keeps the update"
             ),
         };
         match (self.should_run, is_on_trial) {
-            (false, _) => format!(
+            (false, _) => text!(
                 "{name} is stopped, and pulls its images itself: `hearth guest start {name}` starts it"
             ),
-            (true, true) => format!(
+            (true, true) => text!(
                 "{name} is still trying its last update, and opens its ports if that passes\n{way_out}"
             ),
-            (true, false) => format!("Docker does not run in {name} yet: see `hearth why {name}`"),
+            (true, false) => text!("Docker does not run in {name} yet: see `hearth why {name}`"),
         }
     }
 
     /// What an interrupted update may have left to do.
-    fn unfinished_work(&self, view: &ClusterView) -> String {
+    fn unfinished_work(&self, view: &ClusterView) -> Text {
         let name = &self.request.guest;
         let state = match checks::trouble(view, self.guest) {
             _ if !self.should_run => {
-                format!(". It is stopped: `hearth guest start {name}` starts it")
+                text!(". It is stopped: `hearth guest start {name}` starts it")
             }
-            Some(trouble) => format!(", but {trouble}"),
-            None => return String::new(),
+            Some(trouble) => text!(", but {trouble}"),
+            None => return Text::default(),
         };
         match self.earlier.previous_digest() {
-            Some(_) => format!("{state}\n{}", self.way_back()),
+            Some(_) => text!("{state}\n{}", self.way_back()),
             None => state,
         }
     }
 
-    fn way_back(&self) -> String {
+    fn way_back(&self) -> Text {
         let name = &self.request.guest;
-        format!(
+        text!(
             "`hearth guest update {name} --back` returns to the image and the data from before the update"
         )
     }
@@ -272,7 +272,7 @@ impl GuestUpdate {
                 .count()
         });
         if counts.max().unwrap_or(0) + 2 > MAX_SNAPSHOTS {
-            let why = format!(
+            let why = text!(
                 "an update needs two of a guest's {MAX_SNAPSHOTS} snapshots: delete some of those in `hearth guest \
                  snapshot {name} --list`"
             );
@@ -302,7 +302,7 @@ impl GuestUpdate {
     pub(super) fn run(mut self, client: &mut Client, staged: Option<Staged>) -> Result<Updated> {
         if let Some(Staged { trial, has_news }) = staged {
             if !has_news && self.images.old == self.images.new {
-                return Ok(self.images.unchanged(&self.request.guest, ""));
+                return Ok(self.images.unchanged(&self.request.guest, &Text::default()));
             }
             self.images.new.trial = Some(trial);
         }
@@ -316,13 +316,13 @@ impl GuestUpdate {
         projects::record_folders(client, &self.request)?;
         let done = match self.should_run {
             true if self.is_compose && self.request.back => {
-                format!("{name} has gone back\n{remark}")
+                text!("{name} has gone back\n{remark}")
             }
             true if self.is_compose => {
-                format!("{name} is updated, and its ports are open\n{remark}")
+                text!("{name} is updated, and its ports are open\n{remark}")
             }
-            true => format!("{name} runs {image}, and is healthy\n{remark}"),
-            false => format!(
+            true => text!("{name} runs {image}, and is healthy\n{remark}"),
+            false => text!(
                 "{name} has {image}. It is stopped: `hearth guest start {name}` starts it\n{remark}"
             ),
         };
@@ -330,7 +330,7 @@ impl GuestUpdate {
     }
 
     /// Returns the snapshot with the earlier data, and a sentence about it.
-    fn run_forward(&self, client: &mut Client) -> Result<(String, String)> {
+    fn run_forward(&self, client: &mut Client) -> Result<(String, Text)> {
         let name = &self.request.guest;
         self.shut_down(client)
             .and_then(|()| self.take_snapshot(client))
@@ -347,7 +347,7 @@ impl GuestUpdate {
     }
 
     /// Returns the snapshot with the later data, and a sentence about it.
-    fn run_back(&self, client: &mut Client) -> Result<(String, String)> {
+    fn run_back(&self, client: &mut Client) -> Result<(String, Text)> {
         let name = &self.request.guest;
         self.shut_down(client)
             .inspect_err(|_| self.resume(client))?;
@@ -358,11 +358,11 @@ impl GuestUpdate {
             swap_image(client, name, &self.images.new).map(|()| kept)
         });
         let kept = restored.map_err(|it| {
-            it.map_message(|why| format!("{why}. {name} is stopped: repeat the command"))
+            it.map_message(|why| text!("{why}. {name} is stopped: repeat the command"))
         })?;
         self.start_and_wait(client)
-            .map_err(|it| it.map_message(|why| format!("{name} has gone back, but: {why}")))?;
-        let remark = format!("what it has written since the update is kept as snapshot {kept}");
+            .map_err(|it| it.map_message(|why| text!("{name} has gone back, but: {why}")))?;
+        let remark = text!("what it has written since the update is kept as snapshot {kept}");
         Ok((kept, remark))
     }
 
@@ -409,14 +409,14 @@ impl GuestUpdate {
             Ok::<_, Error>(())
         });
         let outcome = match restored {
-            Ok(()) if has_run => format!(
+            Ok(()) if has_run => text!(
                 "{name} is back on its old image and data. Snapshot {FAILED} keeps what the new container wrote, and \
                  `hearth guest logs {name} --snapshot {FAILED}` shows its log"
             ),
-            Ok(()) => format!("{name} keeps its old image and data"),
-            Err(why) => format!("{name} could not go back: {why}. {}", self.way_back()),
+            Ok(()) => text!("{name} keeps its old image and data"),
+            Err(why) => text!("{name} could not go back: {why}. {}", self.way_back()),
         };
-        error.map_message(|why| format!("the update has failed, and {outcome}\n{why}"))
+        error.map_message(|why| text!("the update has failed, and {outcome}\n{why}"))
     }
 
     fn rollback(&self, keep_as: Option<&str>) -> RollbackRequest {
@@ -452,7 +452,7 @@ impl GuestUpdate {
         }
         let waited = stopping::stop(client, self.guest)?;
         waited.code().map_or(Ok(()), |code| {
-            Err(code.error(format!("{name} does not stop: see `hearth why {name}`")))
+            Err(code.error(text!("{name} does not stop: see `hearth why {name}`")))
         })
     }
 
@@ -480,7 +480,7 @@ impl GuestUpdate {
         };
         if self.should_run && !client.uncancellable(start).unwrap_or(false) {
             let name = &self.request.guest;
-            client.note(format!(
+            client.note(text!(
                 "{name} does not run again yet: see `hearth why {name}`"
             ));
         }

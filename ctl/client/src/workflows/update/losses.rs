@@ -32,7 +32,7 @@ pub(super) fn of_new_image(
         Some(changes) => describe_files(&changes),
         None => "its container does not answer, so they cannot be listed".into(),
     };
-    let mut texts = vec![format!(
+    let mut texts = vec![text!(
         "the files that {name} has written outside its volumes are discarded: {files}"
     )];
 
@@ -50,13 +50,13 @@ pub(super) fn of_new_image(
     };
     match present {
         Some(present) => texts.extend(present.iter().filter(|it| !has_path(&kept, it)).map(|path| {
-            format!(
+            text!(
                 "the new image has no VOLUME {}, so the container no longer sees those files, unless that path is \
                  first added with `hearth guest set {name} --volume PATH`",
                 plain_line(path)
             )
         })),
-        None => texts.push(format!(
+        None => texts.push(text!(
             "the old image's VOLUMEs cannot be listed. The new container sees only these: {}",
             if kept.is_empty() { "none".into() } else { plain_line(&kept.join(", ")) }
         )),

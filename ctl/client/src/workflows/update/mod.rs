@@ -23,7 +23,7 @@ use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::compose::ComposeProject;
 use crate::workflows::compose::order::is_compose;
 use crate::workflows::edit::image::{ImageVersion, has_own_runtime, newest_runtime};
-use crate::{Client, ClusterView, Code, Planned, Result};
+use crate::{Client, ClusterView, Code, Planned, Result, Text};
 use group::GroupUpdate;
 use guest::GuestUpdate;
 
@@ -64,7 +64,7 @@ pub struct UpdateRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Updated {
     /// What was done and what is left, in words.
-    pub done: String,
+    pub done: Text,
     /// The name of the guest or group.
     pub guest: String,
     /// False if it was up to date already.
@@ -253,7 +253,7 @@ impl ImageChange {
         };
         let digest = digest.map_err(|error| match request.container {
             None if is_missing_file() => error.map_message(|why| {
-                format!("{why}. If the image has moved, name it with --container")
+                text!("{why}. If the image has moved, name it with --container")
             }),
             _ => error,
         })?;
@@ -291,9 +291,9 @@ impl ImageChange {
         steps
     }
 
-    fn answer(&self, name: &str, done: String, snapshot: Option<String>) -> Updated {
+    fn answer(&self, name: &str, done: impl Into<Text>, snapshot: Option<String>) -> Updated {
         Updated {
-            done,
+            done: done.into(),
             guest: name.into(),
             changed: true,
             digest: self.new.digest.clone(),
@@ -301,14 +301,14 @@ impl ImageChange {
         }
     }
 
-    fn unchanged(&self, name: &str, remark: &str) -> Updated {
+    fn unchanged(&self, name: &str, remark: &Text) -> Updated {
         Updated {
             changed: false,
-            ..self.answer(name, format!("{name} is already up to date{remark}"), None)
+            ..self.answer(name, text!("{name} is already up to date{remark}"), None)
         }
     }
 
-    fn up_to_date(&self, name: &str, remark: &str) -> (Effects, Prepared) {
+    fn up_to_date(&self, name: &str, remark: &Text) -> (Effects, Prepared) {
         (
             Effects::default(),
             Prepared::UpToDate(self.unchanged(name, remark)),

@@ -78,7 +78,7 @@ pub(super) fn delete(client: &mut Client, guest: &str, snapshot: &str) -> Result
 /// Like [`delete`], but a failure is only a note.
 pub(super) fn discard(client: &mut Client, guest: &str, snapshot: &str) {
     if let Err(why) = client.uncancellable(|client| delete(client, guest, snapshot)) {
-        client.note(format!(
+        client.note(text!(
             "{why}. `hearth guest snapshot {guest} {snapshot} --delete` frees its space"
         ));
     }

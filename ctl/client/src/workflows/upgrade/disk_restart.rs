@@ -38,7 +38,7 @@ pub(super) fn check_images(client: &mut Client, view: &ClusterView) -> Result<()
         }
         let board = OutdatedBoard::to_restart(view, board);
         if card_state(client, &board)?.on_trial {
-            let why = format!(
+            let why = text!(
                 "{} runs its image on trial; finish `hearth upgrade` first",
                 board.name
             );

@@ -13,7 +13,7 @@ use super::outdated::OutdatedBoard;
 use super::readiness::{is_indispensable, resync_targets};
 use crate::base::ids::identifiers;
 use crate::operations::guests::lost_images::is_durable;
-use crate::{ClusterView, Preview};
+use crate::{ClusterView, Preview, Text};
 
 identifiers! {
     /// How a board's restart interrupts guests.
@@ -45,7 +45,7 @@ pub struct Downtime {
     /// The guest, unless it concerns all.
     pub guest: Option<String>,
     /// What happens, for how long and why.
-    pub text: String,
+    pub text: Text,
 }
 
 impl Downtime {
@@ -71,7 +71,7 @@ pub(super) fn predict(
 ) -> Vec<Downtime> {
     let (limit_s, board) = (board.limit_s, board.id());
     let name = view.board_name(board);
-    let until = format!("until {name} is back (one boot, which may take up to {limit_s} s)");
+    let until = text!("until {name} is back (one boot, which may take up to {limit_s} s)");
     let mut all = Vec::new();
     let mut add = |kind, guest: Option<GuestId>, text| {
         let guest = guest.map(|it| view.guest_name(it));
@@ -79,13 +79,13 @@ pub(super) fn predict(
     };
     if is_indispensable(view, board) {
         if view.has_journal(board) {
-            let text = format!("all guests pause {until}: there is no quorum without it");
+            let text = text!("all guests pause {until}: there is no quorum without it");
             // The guests of a single board are off meanwhile, and each is named below.
             if state.board_set().len() > 1 {
                 add(DowntimeKind::ClusterPause, None, text);
             }
         } else {
-            let text = format!(
+            let text = text!(
                 "all guests pause {until}, and then reboot as after a power cut: there is no quorum without it, and \
                  it has no working journal for its votes. Shut down first those that must end cleanly"
             );
@@ -99,7 +99,7 @@ pub(super) fn predict(
         let (runs, guest) = (guest.wanted == Wanted::Running, guest);
         let is_here = runs && view.owner(id) == Some(board);
         if is_here && (is_crowded || is_stuck(view, state, id, board)) {
-            let text = format!(
+            let text = text!(
                 "guest {} loses its memory ({} MiB) and is off {until}: {}",
                 guest.name,
                 view.ram_mib(id),
@@ -107,7 +107,7 @@ pub(super) fn predict(
             );
             add(DowntimeKind::GuestRestart, Some(id), text);
         } else if is_here && !can_migrate(state, id, board) && resync_targets(view, id).is_empty() {
-            let text = format!(
+            let text = text!(
                 "guest {} loses its memory ({} MiB) and reboots on another board, since it cannot migrate live",
                 guest.name,
                 view.ram_mib(id)
@@ -121,14 +121,14 @@ pub(super) fn predict(
             && copies.has(board)
             && copies.len() == usize::from(needed)
         {
-            let text = format!(
+            let text = text!(
                 "guest {} waits for its disks {until} and has resynced: it has min_copies = {needed}",
                 guest.name
             );
             add(DowntimeKind::DiskPause, Some(id), text);
         }
         if has_image_only_on(view, id, board) {
-            let text = format!(
+            let text = text!(
                 "an image of guest {} is only in the memory of {name}: unless the boot package has it, it must be \
                  uploaded again (`hearth apply`)",
                 guest.name
@@ -159,13 +159,13 @@ fn can_migrate(state: &FullClusterState, guest: GuestId, from: BoardId) -> bool 
         && state.board_set().without(from).iter().any(takes_it)
 }
 
-fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: BoardId) -> String {
+fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: BoardId) -> Text {
     let (guest, name) = (view.guest_name(id), view.board_name(board));
     if pinned_by_volume(state, id).is_some() {
-        return format!("it has a local volume on {name}");
+        return text!("it has a local volume on {name}");
     }
     let why = match is_stuck(view, state, id, board) {
-        true => format!("no other board can run it (`hearth why {guest}`)"),
+        true => text!("no other board can run it (`hearth why {guest}`)"),
         false => "unless it is among those for which the other boards have capacity".into(),
     };
     let priority = |id| state.guest(id).map(|it| it.settings.priority);

@@ -32,7 +32,7 @@ pub(super) fn check_voters(
     match voters.find(|it| wanted.board(it.0).is_none()) {
         Some((_, board)) if has_sole_voter(wanted) => {
             let name = &board.name;
-            let why = format!(
+            let why = text!(
                 "{name} is still in the cluster, but the configuration lacks it. Run `hearth apply` first"
             );
             Err(refusal(Code::Conflict, why))
@@ -59,7 +59,7 @@ pub(super) fn check_founding(
     let lost = lost_by_founding(state, configuration, wanted);
     if has_sole_voter(wanted) {
         if !lost.is_empty() {
-            let why = format!(
+            let why = text!(
                 "the only voter would found the cluster again, without {lost}. Add what you want to keep to the \
                  configuration, or add a third board, and run `hearth apply` first"
             );
@@ -69,7 +69,7 @@ pub(super) fn check_founding(
     } else if has_sole_voter(state) {
         // The others can hand the cluster state back only if all are there. Otherwise the trial is certain to fail.
         if let Some((silent, _)) = state.boards().find(|it| !view.is_heard(it.0)) {
-            let why = format!(
+            let why = text!(
                 "{}. If it is gone for good, remove it from the configuration and run `hearth apply`",
                 silent_text(view, silent)
             );

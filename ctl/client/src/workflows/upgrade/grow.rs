@@ -16,7 +16,7 @@ use super::readiness::silent_text;
 use super::rollout::{End, RollingRestart, Rollout};
 use crate::operations::volumes::disks::{board_ids, hosts, no_disk};
 use crate::plan::executor::{self, refusal, stale_plan};
-use crate::{Client, Code, Plan, Planned, Preview, Result};
+use crate::{Client, Code, Plan, Planned, Preview, Result, Text};
 
 /// How long a board may be away. Before its pool grows, it applies its log and finishes its deletions.
 pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
@@ -33,7 +33,7 @@ pub struct GrowPoolRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PoolGrown {
     /// A summary.
-    pub done: String,
+    pub done: Text,
     /// True if the disk has no unused space any more.
     pub complete: bool,
     /// The board.
@@ -74,7 +74,7 @@ impl Plan for GrowPoolPlan {
     fn preview(&self) -> Preview {
         let (report, mut preview) = (&self.report, Preview::default());
         if !report.complete {
-            preview.steps.push(format!(
+            preview.steps.push(text!(
                 "{} is drained, restarts with a pool of {} instead of {}, and takes guests again",
                 report.board,
                 Size(report.bytes + report.growth_bytes),
@@ -129,7 +129,7 @@ fn survey(client: &mut Client, request: &GrowPoolRequest) -> Result<Survey> {
     }
     if disk.growth.lacks_memory {
         let why =
-            format!("{name} has too little memory for the tables of a pool that fills its disk");
+            text!("{name} has too little memory for the tables of a pool that fills its disk");
         return Err(refusal(Code::Unsupported, why));
     }
     let (complete, mut board) = (disk.growth.bytes == 0, OutdatedBoard::to_restart(&view, id));
@@ -140,7 +140,7 @@ fn survey(client: &mut Client, request: &GrowPoolRequest) -> Result<Survey> {
         predict_downtime(&view, slice::from_mut(&mut board));
     }
     let done = match complete {
-        true => format!(
+        true => text!(
             "the pool of {name} has {}, and its disk has no unused space",
             Size(disk.bytes)
         ),
@@ -170,11 +170,11 @@ impl Survey {
         if !grown.is_empty() {
             report.bytes += std::mem::take(&mut report.growth_bytes);
         }
-        let size = format!("the pool of {} has {} now", board.name, Size(report.bytes));
+        let size = text!("the pool of {} has {} now", board.name, Size(report.bytes));
         (report.complete, report.done) = match end {
             End::Done => (true, size),
             End::Stopped(why) if grown.is_empty() => (false, why),
-            End::Stopped(why) => (true, format!("{size}; {why}")),
+            End::Stopped(why) => (true, text!("{size}; {why}")),
         };
         Ok(report)
     }
@@ -190,7 +190,7 @@ fn grow(rollout: &mut Rollout<'_>, board: &OutdatedBoard, old_bytes: u64) -> Res
     Ok(
         match report_of(rollout.client, &view, board.id())?.bytes > old_bytes {
             true => End::Done,
-            false => End::Stopped(format!(
+            false => End::Stopped(text!(
                 "{name} came back without a larger pool: see `hearth board log {name}`, and try again"
             )),
         },

@@ -35,11 +35,11 @@ impl<'a> Installer<'a> {
         if !can_install {
             let name = &outdated.name;
             let why =
-                format!("{name} runs another image than this tool has. Run `hearth upgrade` first");
+                text!("{name} runs another image than this tool has. Run `hearth upgrade` first");
             return Err(refusal(Code::Conflict, why));
         }
         let loader = loader_for(client, &outdated, host).map_err(|error| match error.code {
-            Code::Unsupported => refusal(Code::Unsupported, format!(
+            Code::Unsupported => refusal(Code::Unsupported, text!(
                 "{} does not boot from an SD card of `hearth flash`, so it takes no package over the network. Change the \
                  boards by hand, as docs/how-to/boards.md says",
                 outdated.name

@@ -36,7 +36,7 @@ use crate::plan::executor::{self, refusal, stale_plan};
 use crate::queries::status::encryption;
 use crate::workflows::kept_config;
 use crate::workflows::server_guest;
-use crate::{Client, ClusterView, Code, Planned, Preview, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Planned, Preview, Result, Text, WithCode as _};
 use claim::already_claimed;
 pub(crate) use claim::running_image;
 use conversion::Conversion;
@@ -100,7 +100,7 @@ impl Default for UpgradeRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Upgraded {
     /// A summary.
-    pub done: String,
+    pub done: Text,
     /// True if all boards are up to date.
     pub complete: bool,
     /// The image's ID, as boards report it.
@@ -111,7 +111,7 @@ pub struct Upgraded {
     pub upgraded: Vec<String>,
     /// What is left to do by hand.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub next: Vec<String>,
+    pub next: Vec<Text>,
 }
 
 /// What an upgrade would do. Executing it needs an [`UpgradeHost`], so it does not implement [`crate::Plan`].
@@ -125,7 +125,7 @@ pub struct UpgradePlan {
     pub report: Upgraded,
     /// The steps of an upgrade from release 0.3.0. There are none in a rolling upgrade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub conversion: Vec<String>,
+    pub conversion: Vec<Text>,
 }
 
 /// Plans an upgrade.
@@ -197,7 +197,7 @@ impl UpgradePlan {
         }
         for board in &found.boards {
             if !self.report.boards.iter().any(|it| it.name == board.name) {
-                return Err(stale_plan(board));
+                return Err(stale_plan(board.to_string()));
             }
             loader_for(client, board, host)?;
         }
@@ -232,22 +232,22 @@ impl UpgradePlan {
         })?;
         report.done = match &report.upgraded[..] {
             [] => "no board has the new image".into(),
-            names => format!("upgraded: {}", names.join(", ")),
+            names => text!("upgraded: {}", names.join(", ")),
         };
         match end {
             End::Done => report.complete = found.left_out.is_empty(),
             End::Stopped(why) => {
-                report.done = format!("{why}. The upgrade stops here; {}", report.done)
+                report.done = text!("{why}. The upgrade stops here; {}", report.done)
             }
         }
         Ok(report)
     }
 }
 
-fn preview(boards: &[OutdatedBoard], further_steps: &[String]) -> Preview {
+fn preview(boards: &[OutdatedBoard], further_steps: &[Text]) -> Preview {
     let mut preview = Preview::default();
     for board in boards {
-        preview.steps.push(board.to_string());
+        preview.steps.push(board.to_string().into());
         board.downtime.iter().for_each(|it| it.add_to(&mut preview));
     }
     preview.steps.extend_from_slice(further_steps);
@@ -255,9 +255,9 @@ fn preview(boards: &[OutdatedBoard], further_steps: &[String]) -> Preview {
 }
 
 /// The answer of a dry run.
-fn dry_run_text(Preview { steps, destroys }: Preview) -> String {
-    let lines = steps.iter().chain(&destroys).map(|it| format!("  {it}\n"));
-    lines.collect::<String>() + "nothing was changed"
+fn dry_run_text(Preview { steps, destroys }: Preview) -> Text {
+    let lines = steps.iter().chain(&destroys).map(|it| text!("  {it}\n"));
+    lines.collect::<Text>() + "nothing was changed"
 }
 
 /// The boards that need an upgrade according to `view`.
@@ -268,9 +268,9 @@ struct Outdated {
     package: u64,
     boards: Vec<OutdatedBoard>,
     /// What the operator has to do by hand, such as restarting a witness.
-    next: Vec<String>,
+    next: Vec<Text>,
     /// What to do about each board that is left out because it does not answer, or can keep no image.
-    left_out: Vec<String>,
+    left_out: Vec<Text>,
     /// True if another client is upgrading boards.
     is_claimed: bool,
 }
@@ -301,7 +301,7 @@ impl Outdated {
             let running = running_image(client, board)?;
             is_claimed |= running.is_some_and(|it| it.claimant.is_some());
             match goal.compare(&view, board, running.map(|it| it.id)) {
-                Some(it) if it.witness && host.external_loader().is_none() => next.push(format!(
+                Some(it) if it.witness && host.external_loader().is_none() => next.push(text!(
                     "{0}: restart the witness from the configuration (`hearth witness {0}`), or from a package of it",
                     it.name
                 )),
@@ -323,7 +323,9 @@ impl Outdated {
         founding::check_founding(&view, &configuration, &wanted, &mut boards)?;
         if view.state.disarmed {
             // An upgrade that was killed may have left it so.
-            next.push("failover is off everywhere: `hearth arm` turns it on".into());
+            next.push(text!(
+                "failover is off everywhere: `hearth arm` turns it on"
+            ));
         }
         Ok(Self {
             view,
@@ -369,7 +371,7 @@ impl Outdated {
 
     fn plan(&self, request: &UpgradeRequest, host: &dyn UpgradeHost) -> UpgradePlan {
         let done = match (&self.boards[..], &request.board) {
-            ([], Some(board)) => format!("{board} has this image and this configuration"),
+            ([], Some(board)) => text!("{board} has this image and this configuration"),
             ([], None) => "all boards have this image and this configuration".into(),
             (boards, _) => dry_run_text(preview(boards, &[])),
         };

@@ -8,26 +8,26 @@ use cluster_proto::state::types::{Phase, Wanted};
 use hearth_pack::FullClusterState;
 
 use super::downtime::is_stuck;
-use crate::ClusterView;
 use crate::operations::power;
 use crate::operations::protection::obstacles;
 use crate::operations::replicas::{self, board_names};
 use crate::operations::services::{ServiceReports, ServiceStatus, recovering};
 use crate::queries::status::quorum;
+use crate::{ClusterView, Text};
 
 /// Why a board must not restart now.
 #[derive(Debug)]
 pub(super) enum Blocker {
     /// The operator has to act.
-    Lasting(String),
+    Lasting(Text),
     /// It ends by itself, or when another board has been upgraded.
-    Passing(String),
+    Passing(Text),
     /// It ends when a replica or a standby is in sync, which may take hours.
-    Resync(String),
+    Resync(Text),
 }
 
 impl Blocker {
-    pub fn into_text(self) -> String {
+    pub fn into_text(self) -> Text {
         let (Self::Lasting(text) | Self::Passing(text) | Self::Resync(text)) = self;
         text
     }
@@ -54,9 +54,9 @@ pub(super) fn blocker(
         return Some(Blocker::Lasting(line));
     }
     if view.leader.is_none() {
-        return Some(Blocker::Lasting(
-            "the cluster has no leader, so guests cannot leave their boards. `hearth status` says how to get one".into(),
-        ));
+        return Some(Blocker::Lasting(text!(
+            "the cluster has no leader, so guests cannot leave their boards. `hearth status` says how to get one"
+        )));
     }
     if view.report(board).is_none() {
         return Some(Blocker::Lasting(silent_text(view, board)));
@@ -75,7 +75,7 @@ fn guest_blocker(
     let (owner, guest, name) = (view.owner(id)?, view.guest_name(id), view.board_name(board));
     if !view.is_heard(owner) && state.standbys_on(board).any(|it| it == id) {
         let owner = view.board_name(owner);
-        return Some(Blocker::Lasting(format!(
+        return Some(Blocker::Lasting(text!(
             "{name} may have the last copy of the memory of guest {guest}: bring {owner} back, or let the guest fail \
              over (`hearth why {guest}`)"
         )));
@@ -86,15 +86,15 @@ fn guest_blocker(
     // A restarted board's copy does not count while another is in sync, so the guest could not come back here.
     let volume = &state.replicated(id).next()?.name;
     let other = view.board_name(view.state.in_sync(id).without(board).iter().next()?);
-    (owner == board && is_stuck(view, state, id, board)).then(|| Blocker::Lasting(format!(
+    (owner == board && is_stuck(view, state, id, board)).then(|| Blocker::Lasting(text!(
         "after a restart of {name}, guest {guest} could start only on {other}, which cannot run it. Change that \
          (`hearth why {guest}`), or keep one copy meanwhile (`hearth volume copies {volume} 1`)"
     )))
 }
 
-pub(super) fn silent_text(view: &ClusterView, board: BoardId) -> String {
+pub(super) fn silent_text(view: &ClusterView, board: BoardId) -> Text {
     let name = view.board_name(board);
-    format!("{name} does not answer: bring it back, and repeat the command")
+    text!("{name} does not answer: bring it back, and repeat the command")
 }
 
 fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
@@ -108,7 +108,7 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
         let returning = heard_voters(view) - active;
         if !returning.is_empty() {
             let names = board_names(view, returning);
-            return Some(Blocker::Passing(format!(
+            return Some(Blocker::Passing(text!(
                 "{name} is needed for the quorum until {names} can vote"
             )));
         }
@@ -120,18 +120,18 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
         let reached: BoardSet = active.iter().filter(is_linked).collect();
         other != board && reached.has(board) && reached.len() == needed
     })?;
-    Some(Blocker::Passing(format!(
+    Some(Blocker::Passing(text!(
         "{} reaches too few voters to do without {name}: repair the links that `hearth status` names",
         view.board_name(cut_off)
     )))
 }
 
 /// Says why `board` must not restart without its votes, if the cluster could not get its quorum back by itself.
-pub(super) fn lasting_quorum_loss(view: &ClusterView, board: BoardId) -> Option<String> {
+pub(super) fn lasting_quorum_loss(view: &ClusterView, board: BoardId) -> Option<Text> {
     let silent = configured_voters(view) - heard_voters(view);
     let (name, names) = (view.board_name(board), board_names(view, silent));
     (!silent.is_empty() && is_indispensable(view, board)).then(|| {
-        format!(
+        text!(
             "{name} would lose its votes, and without {names} that would cost the quorum. Bring {names} \
              back, or remove what is gone for good from the configuration and run `hearth apply`"
         )
@@ -181,7 +181,7 @@ pub(super) fn resync_targets(view: &ClusterView, guest: GuestId) -> BoardSet {
 }
 
 pub(super) fn has_lease(view: &ClusterView, board: BoardId) -> bool {
-    view.state.tenure(board).0 != 0
+    view.is_member(board)
         && view
             .report(board)
             .is_some_and(|it| it.status.leaseless_ms == 0)
@@ -189,7 +189,7 @@ pub(super) fn has_lease(view: &ClusterView, board: BoardId) -> bool {
 
 fn degraded(view: &ClusterView, guest: GuestId) -> Option<Blocker> {
     let why = replicas::degraded(view, guest)?;
-    let text = format!("guest {}: {why}", view.guest_name(guest));
+    let text = text!("guest {}: {why}", view.guest_name(guest));
     Some(match replicas::resync_targets(view, guest).is_empty() {
         false => Blocker::Resync(text),
         true => Blocker::Passing(text),
@@ -199,16 +199,17 @@ fn degraded(view: &ClusterView, guest: GuestId) -> Option<Blocker> {
 /// Lists what worked `before` the restart of `board`, and does not work again yet.
 pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardId) -> Vec<Blocker> {
     let services = ServiceStatus::all(before, &ServiceReports::default());
-    let (mut pending, name) = (recovering(&services, now), now.board_name(board));
+    let mut pending = Vec::from_iter(recovering(&services, now).into_iter().map(Text::from));
+    let name = now.board_name(board);
     if before.leader.is_some() && now.leader.is_none() {
         pending.push("there is no leader yet".into());
     }
     if (configured_voters(now) - active_voters(now)).has(board) && active_voters(before).has(board)
     {
-        pending.push(format!("{name} does not vote yet"));
+        pending.push(text!("{name} does not vote yet"));
     }
     if has_lease(before, board) && !has_lease(now, board) {
-        pending.push(format!("{name} has no lease yet"));
+        pending.push(text!("{name} has no lease yet"));
     }
     let guests = now.state.guests();
     let guests = guests.filter_map(|it| unrecovered_guest(before, now, it.0));
@@ -224,9 +225,7 @@ fn unrecovered_guest(before: &ClusterView, now: &ClusterView, id: GuestId) -> Op
     if guest.phase != Phase::Running {
         // One that was failing already says nothing about the board.
         return (earlier.failures == 0).then(|| {
-            Blocker::Passing(format!(
-                "guest {name} does not run yet (`hearth why {name}`)"
-            ))
+            Blocker::Passing(text!("guest {name} does not run yet (`hearth why {name}`)"))
         });
     }
     if now.state.lagging(id).len() > before.state.lagging(id).len() {
@@ -235,5 +234,5 @@ fn unrecovered_guest(before: &ClusterView, now: &ClusterView, id: GuestId) -> Op
     let was_protected = obstacles::why(before, id).is_none();
     let why = obstacles::trouble(now, id)
         .filter(|_| was_protected && !obstacles::is_permanent(now, id))?;
-    Some(Blocker::Resync(format!("guest {name}: {why}")))
+    Some(Blocker::Resync(text!("guest {name}: {why}")))
 }

@@ -24,7 +24,7 @@ use crate::operations::boards::failover::{ArmRequest, set_armed};
 use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::protection::obstacles;
 use crate::plan::executor::{Effects, Request};
-use crate::{Client, ClusterView, Code, Error, Result, Waited};
+use crate::{Client, ClusterView, Code, Error, Result, Text, Waited};
 
 /// How long the cluster may take to recover after a board has come back.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -81,18 +81,16 @@ pub struct NewImage<'a> {
 pub enum End {
     Done,
     /// The upgrade must not continue, for this reason.
-    Stopped(String),
+    Stopped(Text),
 }
 
 impl End {
     /// How the wait for the restart of the board `name` has ended.
     pub fn of_restart(waited: &Waited, name: &str) -> Self {
         match waited {
-            Waited::Cancelled(_) => {
-                Self::Stopped(format!("interrupted: {name} finishes by itself"))
-            }
+            Waited::Cancelled(_) => Self::Stopped(text!("interrupted: {name} finishes by itself")),
             Waited::TimedOut(_) => {
-                Self::Stopped(format!("{name} is not back yet: look at its console"))
+                Self::Stopped(text!("{name} is not back yet: look at its console"))
             }
             Waited::Complete => Self::Done,
         }
@@ -117,7 +115,7 @@ pub fn loader_for<'a>(
         return Ok(Box::new(loader));
     }
     host.external_loader().ok_or_else(|| {
-        Code::Unsupported.error(format!(
+        Code::Unsupported.error(text!(
             "{} cannot be upgraded over the network: it does \
              not boot from an SD card of `hearth flash`. So {BY_HAND}",
             board.name
@@ -251,7 +249,7 @@ impl Rollout<'_> {
             Waited::Complete => End::Done,
             Waited::Cancelled(_) => End::Stopped("interrupted".into()),
             Waited::TimedOut(troubles) => {
-                End::Stopped(format!("{failure}: {}", troubles.join("; ")))
+                End::Stopped(text!("{failure}: {}", Text::join(&troubles, "; ")))
             }
         })
     }
@@ -298,18 +296,18 @@ impl Rollout<'_> {
             |client: &mut Client, armed| set_armed(client, &ArmRequest { board: None, armed });
         arm(self.client, false).map_err(|error| {
             error.map_message(|why| {
-                format!("{why}. Failover may be off now: `hearth arm` turns it on")
+                text!("{why}. Failover may be off now: `hearth arm` turns it on")
             })
         })?;
         self.client
-            .step(format!("failover is off until {} is back", board.name));
+            .step(text!("failover is off until {} is back", board.name));
         let end = restart(self);
         let waited = self.wait(Some(SETTLE_TIMEOUT), |now| {
             let late = now
                 .state
                 .boards()
                 .filter(|it| has_lease(&before, it.0) && !has_lease(now, it.0));
-            late.map(|it| format!("{} has no lease yet", it.1.name))
+            late.map(|it| text!("{} has no lease yet", it.1.name))
                 .collect()
         });
         if let Err(error) = arm(self.client, true) {
@@ -320,7 +318,7 @@ impl Rollout<'_> {
                 Err(cause) => cause,
             };
             return Err(cause.map_message(|why| {
-                format!(
+                text!(
                     "{why}. Failover is still off: run `hearth arm` and `hearth undrain {}` when the boards are back",
                     board.name
                 )
@@ -355,7 +353,7 @@ impl Rollout<'_> {
                 .filter(|it| it.kind == DowntimeKind::GuestRestart);
             let name =
                 names.find(|name| restarts.clone().all(|it| it.guest.as_ref() != Some(name)))?;
-            Some(format!(
+            Some(text!(
                 "no other board can run guest {name} any more. {NEW_PLAN}"
             ))
         };
@@ -427,7 +425,7 @@ impl Rollout<'_> {
                 if running_image(self.client, id)?
                     .is_some_and(|it| !board.witness && it.id != new.host.image_id())
                 {
-                    return Ok(End::Stopped(format!("{name} came back with its old image")));
+                    return Ok(End::Stopped(text!("{name} came back with its old image")));
                 }
                 loader.commit(self.client, board)?;
                 self.client.step(format!("{name}: is in the cluster"));
@@ -445,11 +443,11 @@ impl Rollout<'_> {
         loader.roll_back(self.client, board)?;
         let waited = self.wait(Some(ROLLBACK_TIMEOUT), |view| {
             let is_back = cannot_join || has_rejoined(view, id, before);
-            Vec::from_iter((!is_back).then(|| format!("{name} is not back yet")))
+            Vec::from_iter((!is_back).then(|| text!("{name} is not back yet")))
         })?;
         Ok(End::Stopped(match waited {
-            Waited::Complete => format!("{why}: it runs its old image again"),
-            _ => format!("{why}, and is not back with its old image yet: look at its console"),
+            Waited::Complete => text!("{why}: it runs its old image again"),
+            _ => text!("{why}, and is not back with its old image yet: look at its console"),
         }))
     }
 
@@ -461,7 +459,7 @@ impl Rollout<'_> {
         is_back: impl Fn(&ClusterView) -> bool,
     ) -> Result<Waited> {
         self.wait(Some(timeout), |view| {
-            Vec::from_iter((!is_back(view)).then(|| format!("{name} is not in the cluster yet")))
+            Vec::from_iter((!is_back(view)).then(|| text!("{name} is not in the cluster yet")))
         })
     }
 
@@ -469,7 +467,7 @@ impl Rollout<'_> {
     fn wait(
         &mut self,
         timeout: Option<Duration>,
-        pending: impl Fn(&ClusterView) -> Vec<String>,
+        pending: impl Fn(&ClusterView) -> Vec<Text>,
     ) -> Result<Waited> {
         wait_for(self.client, timeout, &mut |client: &mut Client| {
             // During a key change, boards stop accepting the former key once the last one has the new key.
@@ -489,7 +487,7 @@ impl Rollout<'_> {
 }
 
 pub fn unchanged(board: &OutdatedBoard) -> End {
-    End::Stopped(format!("interrupted: {} is as it was", board.name))
+    End::Stopped(text!("interrupted: {} is as it was", board.name))
 }
 
 /// The index of the board to restart next, and what it waits for. Among those that are ready, drained ones come first,
@@ -529,7 +527,7 @@ fn unplanned_downtime(
         .iter()
         .find(|it| counts(it) && !it.is_among(accepted))?
         .text;
-    Some(Blocker::Lasting(format!(
+    Some(Blocker::Lasting(text!(
         "if {name} restarts now, {text}. {NEW_PLAN}"
     )))
 }

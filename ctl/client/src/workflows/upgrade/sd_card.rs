@@ -17,7 +17,7 @@ use super::loader::{Loader, UpgradeHost};
 use super::outdated::OutdatedBoard;
 use crate::cluster::upload::upload;
 use crate::cluster::wait::POLL_INTERVAL;
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Phrase, Result, Text};
 
 /// How long a board may be silent while it writes its SD card.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,8 +26,11 @@ const PAGE_BYTES: u64 = 4096;
 /// How much is encrypted at once.
 const SEGMENT_BYTES: usize = 1 << 20;
 /// What to do with a board that cannot be upgraded over the network.
-pub const BY_HAND: &str =
-    "drain it, update its SD card (`hearth flash --help`, see --update), and start it from that";
+pub static BY_HAND: Phrase = Phrase::new(|| {
+    text!(
+        "drain it, update its SD card (`hearth flash --help`, see --update), and start it from that"
+    )
+});
 
 pub struct SdCardLoader<'a> {
     host: &'a dyn UpgradeHost,
@@ -78,7 +81,7 @@ impl<'a> SdCardLoader<'a> {
             return Ok(None);
         }
         if !state.can_try {
-            return Err(Code::Unsupported.error(format!(
+            return Err(Code::Unsupported.error(text!(
                 "{} cannot try another image: its loader (EEPROM) is older than October \
                  2022. Upgrade that with Raspberry Pi Imager, or {BY_HAND}",
                 board.name
@@ -274,15 +277,15 @@ pub fn check_boot_partitions(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
-) -> Result<Option<String>> {
+) -> Result<Option<Text>> {
     let is_unconfirmed = view.report(board).is_some_and(|it| it.is_unconfirmed());
     let board = OutdatedBoard::to_restart(view, board);
     let is_unreadable = is_unconfirmed && card_state(client, &board)?.sectors == 0;
     Ok(is_unreadable.then(|| unreadable_text(&board.name)))
 }
 
-fn unreadable_text(name: &str) -> String {
-    format!(
+fn unreadable_text(name: &str) -> Text {
+    text!(
         "{name} could not read its boot partitions, and may return to its previous image. Run `hearth drain {name} \
          --wait`, switch it off and on, run `hearth undrain {name}`, and repeat the command"
     )
@@ -290,22 +293,30 @@ fn unreadable_text(name: &str) -> String {
 
 fn refused(board: &OutdatedBoard, trouble: Trouble) -> Error {
     let (code, why) = match trouble {
-        Trouble::None => (Code::Failed, "it gives no reason"),
-        Trouble::NotHere => (Code::Failed, "it no longer has the upload: try again"),
+        Trouble::None => (Code::Failed, "it gives no reason".into()),
+        Trouble::NotHere => (
+            Code::Failed,
+            "it no longer has the upload: try again".into(),
+        ),
         Trouble::Unfit => (
             Code::NoSpace,
-            "the image is larger than its partition: put large disks on volumes, or export the volumes and \
-             write the SD card whole (`hearth flash`)",
+            text!(
+                "the image is larger than its partition: put large disks on volumes, or export the volumes and \
+             write the SD card whole (`hearth flash`)"
+            ),
         ),
         Trouble::OnTrial => (
             Code::Busy,
-            "it runs an image on trial: try again in a few minutes",
+            "it runs an image on trial: try again in a few minutes".into(),
         ),
-        Trouble::OldLoader => (Code::Unsupported, "its loader cannot try a partition"),
+        Trouble::OldLoader => (
+            Code::Unsupported,
+            "its loader cannot try a partition".into(),
+        ),
         Trouble::Disk => (
             Code::DiskFailed,
-            "its SD card refuses it, or reads back something else: it may be worn out",
+            "its SD card refuses it, or reads back something else: it may be worn out".into(),
         ),
     };
-    code.error(format!("{} does not take its new image: {why}", board.name))
+    code.error(text!("{} does not take its new image: {why}", board.name))
 }

@@ -109,7 +109,7 @@ fn a_board_that_dies_while_it_is_disarmed_is_released_as_advised() {
         .preview()
         .steps;
     let error = plan_replace_board(client, request!("board": "gamma")).unwrap_err();
-    for text in [steps.concat(), error.message] {
+    for text in [steps.concat(), error.message.into()] {
         assert!(text.contains("`hearth arm gamma`"), "{text}");
     }
     set_armed(client, request!("board": "gamma", "armed": true)).unwrap();

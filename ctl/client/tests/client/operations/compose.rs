@@ -11,7 +11,7 @@ use hearth_client::compose::{
 use hearth_client::create::{ContainerGuestRequest, plan_from_container};
 use hearth_client::edit::{self, plan_edit};
 use hearth_client::update::{UpdateRequest, plan_update};
-use hearth_client::{Client, Code, Plan as _, Result, containers, status, why};
+use hearth_client::{Client, Code, Plan as _, Result, Text, containers, status, why};
 use hearth_init_protocol::project::MAX_PROJECT_BYTES;
 use hearth_init_protocol::report::Report;
 use test_boards::Io;
@@ -48,7 +48,7 @@ fn up(rig: &Rig<RealBoards>, client: &mut Client, name: &str) -> Result<ProjectS
     plan.execute(client)
 }
 
-fn planned(client: &mut Client) -> Vec<String> {
+fn planned(client: &mut Client) -> Vec<Text> {
     plan_apply(client, &ApplyRequest::default())
         .unwrap()
         .preview()

@@ -72,7 +72,7 @@ fn text(rig: &Rig) -> String {
 #[track_caller]
 fn unapplied(client: &mut Client) -> Vec<String> {
     let changes = plan_apply(client, request!()).unwrap().report.changes;
-    changes.into_iter().map(|it| it.change).collect()
+    changes.into_iter().map(|it| it.change.into()).collect()
 }
 
 /// The MAC addresses and serials, each with its PCI number.

@@ -42,7 +42,7 @@ fn applied(client: &mut Client) -> String {
         .unwrap()
         .changes
         .iter()
-        .map(|it| it.change.clone() + "\n")
+        .map(|it| format!("{}\n", it.change))
         .collect()
 }
 

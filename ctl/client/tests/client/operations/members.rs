@@ -1,7 +1,7 @@
 //! Groups whose members have volumes.
 
 use hearth_client::apply::plan_apply;
-use hearth_client::{Code, Plan as _, groups};
+use hearth_client::{Code, Plan as _, Text, groups};
 use test_kit::Snapshot;
 
 use super::rig::*;
@@ -93,7 +93,7 @@ fn plans_name_the_volumes_that_go_with_members() {
         remove.preview(),
     ] {
         let names_it =
-            |it: &String| it.starts_with("volume web-1-root-") && it.contains("(1 MiB) is deleted");
+            |it: &Text| it.starts_with("volume web-1-root-") && it.contains("(1 MiB) is deleted");
         assert!(preview.destroys.iter().any(names_it), "{preview:?}");
     }
 

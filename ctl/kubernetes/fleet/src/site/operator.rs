@@ -252,8 +252,8 @@ impl SiteOperator {
     pub fn unanswered(&mut self, error: &Error, now: Now) -> bool {
         let earlier = self.outage.take();
         let since = earlier.as_ref().map_or(now.elapsed, |it| it.0);
-        self.outage = Some((since, error.message.clone()));
-        earlier.is_none_or(|it| it.1 != error.message)
+        self.outage = Some((since, error.to_string()));
+        earlier.is_none_or(|it| error.message != it.1)
     }
 
     /// Updates the statuses and decisions of one placement or all, as far as the report is new enough for them.
@@ -357,7 +357,7 @@ impl SiteOperator {
         });
         let Placement { spec, status, .. } = &mut tracked.object;
         match result {
-            Err(error) => tracked.set_problem(error.code, error.message),
+            Err(error) => tracked.set_problem(error.code, error.message.into()),
             Ok(_) if !task.completes => status.problem = None,
             Ok(backup) => {
                 (status.completed, status.problem) = (task.order.generation, None);

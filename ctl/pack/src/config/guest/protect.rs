@@ -26,11 +26,11 @@ pub fn against(
     match kind {
         Protection::Snapshot | Protection::Memory if has_local => Some((
             "it has a local volume, which is lost with its board",
-            "give its volumes `copies = 2`, and protect its memory (`protect = \"memory\"`, or `hearth protect --on`)",
+            "give its volumes `copies = 2`, and protect its memory (`protect = \"memory\"`, or the option `--on`)",
         )),
         Protection::Snapshot if has_replicated => Some((
             "a snapshot would be older than its volumes, and would corrupt them",
-            "protect its memory instead (`protect = \"memory\"`, or `hearth protect --on`)",
+            "protect its memory instead (`protect = \"memory\"`, or the option `--on`)",
         )),
         _ => None,
     }

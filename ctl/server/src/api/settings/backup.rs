@@ -6,7 +6,7 @@ use std::path::Path;
 use hearth_backup::Store;
 use hearth_client::in_cluster::require_remote;
 use hearth_client::settings::{Edit, Section, Setting};
-use hearth_client::{Code, Done, Preview};
+use hearth_client::{Code, Done, Preview, Text};
 use hearth_pack::backup::{BackupConfig, BackupPolicy, RepositoryConfig, Retention};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -302,7 +302,7 @@ fn refuse_side_effects(before: &BackupConfig, after: &BackupConfig) -> ApiResult
 
 fn preview(before: Option<&BackupPolicy>, after: &BackupPolicy, opens_repository: bool) -> Preview {
     let location = &after.repository.location;
-    let open = format!("create the repository {location}, or check that the password opens it");
+    let open = text!("create the repository {location}, or check that the password opens it");
     let mut steps = Vec::from_iter(opens_repository.then_some(open));
     steps.push("write [backup] in cluster.toml".into());
     let mut destroys = Vec::new();
@@ -323,8 +323,8 @@ fn preview(before: Option<&BackupPolicy>, after: &BackupPolicy, opens_repository
     Preview { steps, destroys }
 }
 
-fn left_behind(repository: &RepositoryConfig) -> String {
-    format!(
+fn left_behind(repository: &RepositoryConfig) -> Text {
+    text!(
         "the backups in {} are no longer listed. They stay there, and their password stays in {}",
         repository.location,
         repository.password_file.display()

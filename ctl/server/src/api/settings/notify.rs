@@ -165,8 +165,8 @@ pub fn remove(job: &mut Job, Named { name }: Named) -> ApiResult<Done> {
     let edit = Edit::Remove(Section::Notify(name.clone()));
     edit.rehearse(&job.client)?;
     job.approve(Preview {
-        steps: vec![format!("remove the [[notify]] {name} from cluster.toml")],
-        destroys: vec![format!(
+        steps: vec![text!("remove the [[notify]] {name} from cluster.toml")],
+        destroys: vec![text!(
             "the settings of {name} are lost, and so are the messages that wait for it"
         )],
     })?;

@@ -73,7 +73,7 @@ fn choose(options: &str, machine: &FakeMachine) -> Result<Network, String> {
     let options = NetworkOptions::from_arg_matches(&matches.map_err(|it| it.to_string())?).unwrap();
     options
         .choose(subnet(), &[BOARD], machine)
-        .map_err(|it| it.message)
+        .map_err(|it| it.to_string())
 }
 
 fn chosen(options: &str, machine: &FakeMachine) -> Value {

@@ -72,6 +72,8 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Put("alpha", "backup", "january"),
             Put("beta", "backup", "february"),
+            Run("volume adopt backup --board alpha", "adopted"),
+            Run("volume adopt backup --board beta", "adopted"),
             Edit("volume = 'data'", "volume = 'backup'"),
             Refused("apply --yes --restart", 3, "alpha and beta have different volumes called backup"),
             Asks("volume remove backup --board alpha", 0, "volume backup of alpha is lost (4 MiB)"),
@@ -84,6 +86,7 @@ pub const ROWS: &[Row] = &[
         covers: "guest.disk.volume",
         steps: &[
             Put("alpha", "backup", "january"),
+            Run("volume adopt backup", "adopted"),
             Put("gamma", "backup", "march"),
             Edit("volume = 'data'", "volume = 'backup'"),
             Refused("apply --yes --restart", 3, "gamma has a volume backup, too"),

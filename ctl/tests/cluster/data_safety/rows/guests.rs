@@ -123,6 +123,8 @@ pub const ROWS: &[Row] = &[
             Edit("board = 'gamma'", "board = 'beta'"),
             Refused("apply --yes --restart", 3, "`hearth migrate files --to beta` takes the volume along"),
             Put("beta", "store", "stale"),
+            Refused("apply --yes --restart", 3, "`hearth volume adopt store --board beta`"),
+            Run("volume adopt store --board beta", "adopted"),
             Asks("apply --restart", 0, "the data that it has now (4 MiB on gamma) stay there"),
         ],
         changes: &["beta/store: 'stale', 4 MiB"],

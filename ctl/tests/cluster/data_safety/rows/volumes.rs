@@ -81,6 +81,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Refused("volume import data seed.img --yes", 3, "belongs to a guest"),
             Put("alpha", "old", "one"),
+            Run("volume adopt old", "adopted"),
             Asks("volume import old seed.img", 0, "volume old of alpha is lost (4 MiB)"),
         ],
         changes: &["alpha/old: 'seed', 4 MiB"],

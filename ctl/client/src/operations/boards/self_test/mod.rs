@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::disk_io::DiskIo;
 use super::{alerts, diagnostics, health};
 use crate::base::ids::identifiers;
-use crate::{Client, Code, Result, WithCode as _};
+use crate::{Client, Code, Result, Text, WithCode as _};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -63,7 +63,7 @@ pub struct CheckResult {
     /// What was found.
     pub text: String,
     /// What to do about a failure or a warning.
-    pub advice: Option<String>,
+    pub advice: Option<Text>,
     /// What was measured, by the board's clock. A key ends with its unit, unless it is a count.
     pub figures: BTreeMap<String, f64>,
 }
@@ -85,7 +85,11 @@ impl fmt::Display for CheckResult {
         };
         let head = format!("{verdict}  {:11}  ", self.label());
         write!(f, "{head}")?;
-        let lines = Vec::from_iter(self.text.split("; ").chain(self.advice.as_deref()));
+        let lines = Vec::from_iter(
+            self.text
+                .split("; ")
+                .chain(self.advice.as_ref().map(Text::as_str)),
+        );
         f.write_str(&lines.join(&format!("\n{}", " ".repeat(head.len()))))
     }
 }

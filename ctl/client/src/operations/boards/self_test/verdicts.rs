@@ -8,6 +8,7 @@ use super::{CheckId, CheckResult};
 use crate::operations::boards::alerts::Alert;
 use crate::operations::boards::disk_io::DiskIo;
 use crate::operations::boards::health::Throttle;
+use crate::{Phrase, Text};
 
 /// A healthy SD card stalls for up to 2 s, and the rest of the request comes on top.
 const HEALTHY_STALL_NS: u64 = 2_500_000_000;
@@ -20,8 +21,9 @@ const WARM_C: f64 = 80.0;
 const HOT_C: f64 = 85.0;
 /// The kind of alert for a core that has not come up, or an SError. A cluster is well in spite of it.
 const HARDWARE_ALERT: &str = "hardware";
-const REPORT_ADVICE: &str =
-    "This may be a bug in Hearth. Please send the archive of `hearth report`.";
+static REPORT_ADVICE: Phrase = Phrase::new(|| {
+    text!("This may be a bug in Hearth. Please send the archive of `hearth report`.")
+});
 const CABLE_ADVICE: &str = "Try another cable, and another port of the switch.";
 
 impl CheckResult {
@@ -52,7 +54,7 @@ impl CheckResult {
     }
 
     /// Replaces the verdict if `applies`, so the most severe one has to come last.
-    fn judged_if(mut self, applies: bool, verdict: CheckVerdict, advice: &str) -> Self {
+    fn judged_if(mut self, applies: bool, verdict: CheckVerdict, advice: impl Into<Text>) -> Self {
         if applies {
             (self.verdict, self.advice) = (verdict, Some(advice.into()));
         }
@@ -80,11 +82,11 @@ fn duration(nanoseconds: f64) -> String {
 }
 
 pub fn board_lost(result: CheckResult, board: &str) -> CheckResult {
-    let advice = format!(
+    let advice = text!(
         "Check its power. When {board} is back, `hearth report --no-test` saves what it knows of the cause."
     );
     let text = "the board has restarted or stopped answering, so the test ends here";
-    result.found(text, &[]).judged_if(true, Fail, &advice)
+    result.found(text, &[]).judged_if(true, Fail, advice)
 }
 
 /// Judges a check that `board` has finished. `disk_io` says what kind of disk it has.
@@ -101,18 +103,23 @@ pub fn of_state(
         CheckState::Skipped { ref reason } => result.skipped(reason),
         CheckState::Failed { ref reason } => {
             let advice = match result.check {
-                CheckId::Memory => &format!(
+                CheckId::Memory => text!(
                     "Move its guests away with `hearth drain {board}`. If another power supply does not help, replace \
                      the board."
                 ),
                 CheckId::Dma | CheckId::Disk if disk_io.is_some_and(|it| !it.sd_card) => {
-                    "Back up its guests (`hearth backup run`), and check the SSD's cable, adapter and power. If it \
+                    text!(
+                        "Back up its guests (`hearth backup run`), and check the SSD's cable, adapter and power. If it \
                      still fails, replace it."
+                    )
                 }
                 CheckId::Dma | CheckId::Disk => {
-                    "Back up its guests (`hearth backup run`), and flash a new SD card. If that fails too, run `hearth report`."
+                    text!(
+                        "Back up its guests (`hearth backup run`), and flash a new SD card. If that fails too, run \
+                         `hearth report`."
+                    )
                 }
-                _ => REPORT_ADVICE,
+                _ => Text::from(&REPORT_ADVICE),
             };
             let result = result.found(reason.as_str(), &[]);
             result.judged_if(true, Fail, advice)

@@ -58,7 +58,7 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
                 let view = client.view()?;
                 view.refuse_if_waiting(console.guest)?;
                 if is_between_starts(&view, console.guest) {
-                    return Err(Code::Conflict.error(format!(
+                    return Err(Code::Conflict.error(text!(
                         "{guest} does not run, so it has no console. `hearth guest console {guest}` without options \
                          waits for its next start"
                     )));
@@ -130,7 +130,7 @@ impl Console {
             .owner(guest)
             .or(is_between_starts(&view, guest).then_some(view.source));
         let board = board.ok_or_else(|| {
-            Code::Conflict.error(format!(
+            Code::Conflict.error(text!(
                 "{name} does not run, so it has no console: `hearth why {name}`"
             ))
         })?;

@@ -118,14 +118,14 @@ impl<'a> Import<'a> {
             };
             if !is_blocked && matches!(error.code, Code::Unreachable | Code::Transport) {
                 return Err(error.map_message(|why| {
-                    format!("{why}. Repeating the command continues the transfer")
+                    text!("{why}. Repeating the command continues the transfer")
                 }));
             }
             jobs.iter().for_each(|job| job.cancel(client));
             return match error {
                 error if boards.len() == all => Err(error),
                 error => Err(error.map_message(|why| {
-                    format!("{why}. Another board has finished: see `hearth volume list`")
+                    text!("{why}. Another board has finished: see `hearth volume list`")
                 })),
             };
         }
@@ -280,8 +280,9 @@ fn finish(
         match job.poll(client)? {
             JobStatus::Done {} => drop(jobs.remove(index)),
             JobStatus::Running { .. } if client.pause(status_interval(&started)) => {
-                return Err(Code::Cancelled
-                    .error("cancelled at the very end: `hearth volume list` shows the result"));
+                return Err(Code::Cancelled.error(text!(
+                    "cancelled at the very end: `hearth volume list` shows the result"
+                )));
             }
             JobStatus::Running { .. } => {}
             // This may be the second answer to a request that was repeated before the stream began.

@@ -72,13 +72,13 @@ impl Survey<'_> {
     }
 
     fn unreachable(&self, volume: &Configured, guest: GuestId, silent: BoardSet) -> Error {
-        let mut why = format!(
+        let mut why = text!(
             "the volume {} would be on {}, which does not answer or has no disk: see `hearth volume list`",
             volume.name,
             board_names(self.view, silent)
         );
         if self.view.state.is_kept_by_boards(guest) && self.view.state.in_sync(guest).is_empty() {
-            why += &format!(
+            why += &text!(
                 ". As for guest {}, {}",
                 volume.guest,
                 undecided(self.view, guest)

@@ -34,8 +34,14 @@ impl<'a> Survey<'a> {
         if self.is_blank(volume, boards) {
             return Ok(boards);
         }
-        self.refuse_unreachable_kept(volume)?;
-        self.refuse_orphans(volume, boards)?;
+        // A pending change that has a copy here has settled which volume is meant.
+        if self
+            .holders(boards & self.pending_copies(volume), name)
+            .is_empty()
+        {
+            self.refuse_unreachable_kept(volume)?;
+            self.refuse_orphans(volume, boards)?;
+        }
         let (holders, current) = (
             self.holders(boards, name),
             self.choose_first_copy(volume, boards),
@@ -101,13 +107,13 @@ impl<'a> Survey<'a> {
                 .is_some_and(|it| volume_of(state, it.guest, name).is_none());
             let remove = match is_pending {
                 true => {
-                    format!("Drop its pending changes with `hearth guest revert {guest}`, remove")
+                    text!("Drop its pending changes with `hearth guest revert {guest}`, remove")
                 }
                 false => "Remove".into(),
             };
             return Err(refusal(
                 Code::Conflict,
-                format!(
+                text!(
                     "{} have different volumes called {name}, and guest {guest} would overwrite \
                      one with another. {remove} those that you do not mean (`hearth volume remove \
                      {name} --board BOARD`); `hearth volume export {name} FILE --board BOARD` \
@@ -216,13 +222,12 @@ impl<'a> Survey<'a> {
             return Ok(());
         }
         let pending = self.pending_copies(volume);
-        let keeps_pending_copy = !self.holders(boards & pending, name).is_empty();
         for (board, disk) in self.disks.iter().filter(|it| !boards.has(it.0)) {
             let Some(found) = disk.any_volume(name) else {
                 continue;
             };
             // The guest's copies have moved since, and it has never written to a volume that it has yet to get.
-            if pending.has(*board) && (keeps_pending_copy || found.used_bytes == 0) {
+            if pending.has(*board) && found.used_bytes == 0 {
                 continue;
             }
             let kept = self.view.state.kept_volumes().find(|it| it.id == found.id);
@@ -250,7 +255,7 @@ impl<'a> Survey<'a> {
                 let other = &disk.board;
                 return Err(refusal(
                     Code::Conflict,
-                    format!(
+                    text!(
                         "{other} has a volume {name}, too, which nobody uses and which may have the \
                          newest data: give the guest `board = \"{other}\"`, or remove that volume \
                          (`hearth volume remove {name} --board {other}`)"

@@ -10,7 +10,7 @@ use super::survey::Survey;
 use super::types::{Configured, Provision};
 use crate::cluster::wait::{DISK_WAIT, Waited, wait_until};
 use crate::operations::replicas::board_names;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 impl<'a> Survey<'a> {
     /// The volume as its guest's present or pending definition has it.
@@ -88,19 +88,19 @@ pub fn await_blanks(client: &mut Client, guests: &[&str]) -> Result<()> {
     };
     match wait_until(client, Some(DISK_WAIT), &mut pending)? {
         Waited::Complete | Waited::Cancelled(_) => Ok(()),
-        Waited::TimedOut(left) => Err(Code::Timeout.error(format!(
+        Waited::TimedOut(left) => Err(Code::Timeout.error(text!(
             "{}. That needs a pool with free space, and the boards keep trying: see `hearth volume list`",
-            left.join("; ")
+            Text::join(&left, "; ")
         ))),
     }
 }
 
-fn describe_creation(view: &ClusterView, volume: &Volume) -> Option<String> {
-    let can_create = |board: &BoardId| view.answers(*board) && view.state.tenure(*board).0 != 0;
+fn describe_creation(view: &ClusterView, volume: &Volume) -> Option<Text> {
+    let can_create = |board: &BoardId| view.answers(*board) && view.is_member(*board);
     let boards = view.state.boards_creating(volume).iter();
     let boards: BoardSet = boards.filter(can_create).collect();
     (!boards.is_empty()).then(|| {
         let boards = board_names(view, boards);
-        format!("volume {} is being created on {boards}", volume.name)
+        text!("volume {} is being created on {boards}", volume.name)
     })
 }

@@ -55,7 +55,7 @@ impl Survey<'_> {
         if let Some(obstacle) = obstacle.filter(|_| !may_boot) {
             return Err(refusal(
                 Code::InvalidRequest,
-                format!("guest {} would not boot: {obstacle}", first.guest),
+                text!("guest {} would not boot: {obstacle}", first.guest),
             ));
         }
         let Some(loader) = entry else { return Ok(()) };
@@ -67,7 +67,7 @@ impl Survey<'_> {
             .find(|it| Some(&it.name) == name && it.origin == Origin::Zeros)
         {
             Some(variables) => variables.origin = Origin::BootEntry(loader),
-            None => self.found.notes.push(format!(
+            None => self.found.notes.push(text!(
                 "guest {}: {}",
                 first.guest,
                 boot::entry_advice(&loader)

@@ -8,7 +8,7 @@ use super::survey::Survey;
 use super::types::Configured;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::board_names;
-use crate::operations::volumes::disks::{hosts, name_list};
+use crate::operations::volumes::disks::{hosts, is_to_run, name_list};
 use crate::operations::volumes::inventory::{VolumeInfo, VolumeRole};
 use crate::plan::executor::refusal;
 use crate::{Code, Result};
@@ -47,7 +47,7 @@ impl Survey<'_> {
             }
             for (_, disk) in self.disks.iter_mut().filter(|it| others.has(it.0)) {
                 disk.volumes.retain(|it| it.name != name.as_str());
-                self.found.notes.push(format!(
+                self.found.notes.push(text!(
                     "{0} has a foreign volume {name}, which is in the way of that of guest {1}. `hearth volume adopt \
                      {name}` gives it to a guest that has no other, and `hearth volume remove {name} --board {0}` \
                      removes it",
@@ -131,7 +131,7 @@ impl Survey<'_> {
             return Ok(());
         };
         let board = self.view.board_name(board);
-        let why = format!(
+        let why = text!(
             "{board} has a foreign volume {name}: `hearth volume export {name} FILE --board {board}` saves it, and \
              `hearth volume remove {name} --board {board}` removes it"
         );
@@ -158,10 +158,10 @@ impl Survey<'_> {
         } else {
             away
         };
-        let why = format!(
+        let why = text!(
             "guest {} would get the volume {name}, which is kept on {}. That board does not answer, or has no disk with \
-             volumes: bring it back, choose another `volume`, or give that one up with `hearth volume remove {name} \
-             --board {}`",
+             volumes: bring it back, or choose another `volume`. If it is gone for good, give up what it has, which may \
+             be the newest data: `hearth volume remove {name} --board {}`",
             volume.guest,
             board_names(self.view, away),
             name_list(self.view, &Vec::from_iter(given_up.iter())).join(",")
@@ -182,7 +182,7 @@ impl Survey<'_> {
         };
         let holders: BoardSet = (boards.iter().filter(|it| foreign_id(*it) == Some(id))).collect();
         let option = name_list(self.view, &Vec::from_iter(holders.iter())).join(",");
-        let why = format!(
+        let why = text!(
             "guest {} names the volume {name}, and the cluster does not know the one of that name ({}). If it is the \
              right one, run `hearth volume adopt {name} --board {option}`. Otherwise choose another `volume`, or \
              delete it with `hearth volume remove {name} --board {option}`",
@@ -217,6 +217,17 @@ impl Survey<'_> {
         let is_kept = !copies.is_empty() && copies.iter().all(|it| it.role == VolumeRole::Kept);
         if is_kept && self.configured.iter().any(is_elsewhere) {
             self.found.separated.push((name.clone(), holders));
+            return Ok(());
+        }
+        // Nothing resyncs the volume while the change is pending, so an old card's copy must not have its ID.
+        let is_pending = volume.kind == VolumeKind::Replicated
+            && (volume.id).is_some_and(|it| self.view.is_owned(it) || is_to_run(self.view, it));
+        let kept = state.kept_volumes().find(|it| Some(it.id) == known);
+        if let Some(kept) = kept.filter(|_| is_pending && !copies.is_empty())
+            && copies.iter().all(|it| it.id == kept.id)
+        {
+            self.found.renewed.push((name.clone(), kept.id));
+            self.found.created_on.insert(name.to_string(), holders);
             return Ok(());
         }
         if copies

@@ -1,7 +1,6 @@
 //! Carries out a survey: places the volumes that are missing, creates those that the boards cannot, and has those grown
 //! that are too small.
 
-use std::collections::BTreeMap;
 use std::mem::take;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, VolumeId};
@@ -21,11 +20,11 @@ use crate::operations::volumes::create::{
 };
 use crate::operations::volumes::disks::{VolumeCopy, VolumeInfo, disk, mib};
 use crate::operations::volumes::grow::GrowthOrder;
-use crate::operations::volumes::identity::{adopt, adopt_as_new, delete_kept};
+use crate::operations::volumes::identity::{adopt, adopt_as_new, delete_kept, renew_id};
 use crate::operations::volumes::task::{run_when_released, wire_name};
 use crate::operations::volumes::template_copy;
 use crate::operations::volumes::temporary::{fill_temporary, to_temporary};
-use crate::{Client, ClusterView, Code, Result, Wait};
+use crate::{Client, ClusterView, Code, Result, Text, Wait};
 
 /// Where a new volume's data come from.
 #[derive(PartialEq)]
@@ -58,7 +57,7 @@ pub struct Missing {
     /// The guests that get it, if the cluster state does not have it yet.
     pub(super) new_for: Vec<String>,
     /// What to tell the operator when it is created.
-    pub(super) note: Option<String>,
+    pub(super) note: Option<Text>,
 }
 
 impl Missing {
@@ -81,28 +80,28 @@ impl Missing {
     }
 
     /// The plan's line for creating it.
-    pub fn describe(&self, view: &ClusterView) -> String {
+    pub fn describe(&self, view: &ClusterView) -> Text {
         let (name, boards) = (&self.name, board_names(view, self.boards));
         match &self.origin {
-            Origin::Zeros => format!(
+            Origin::Zeros => text!(
                 "volume {name}: new on {boards}, empty ({})",
                 Size(self.bytes)
             ),
-            Origin::Image(image) => format!("volume {name}: new on {boards}, made of {image}"),
+            Origin::Image(image) => text!("volume {name}: new on {boards}, made of {image}"),
             Origin::BootEntry(loader) => {
-                format!("volume {name}: new on {boards}, with a boot entry for {loader}")
+                text!("volume {name}: new on {boards}, with a boot entry for {loader}")
             }
             Origin::Template(template) if is_clone_of(name.as_str(), template.as_str()) => {
-                format!("volume {name}: new on {boards}, with the container's image")
+                text!("volume {name}: new on {boards}, with the container's image")
             }
             Origin::Template(template) => {
-                format!("volume {name}: new on {boards}, a clone of template {template}")
+                text!("volume {name}: new on {boards}, a clone of template {template}")
             }
-            Origin::Other(board) => format!(
+            Origin::Other(board) => text!(
                 "volume {name}: new on {boards}, a copy of that on {}",
                 view.board_name(*board)
             ),
-            Origin::Owner => format!("volume {name}: another copy on {boards}"),
+            Origin::Owner => text!("volume {name}: another copy on {boards}"),
         }
     }
 }
@@ -161,8 +160,8 @@ pub struct Placement {
 
 impl Placement {
     /// The plan's line for it.
-    pub fn describe(&self, view: &ClusterView) -> String {
-        format!(
+    pub fn describe(&self, view: &ClusterView) -> Text {
+        text!(
             "guest {} keeps its volumes on {}",
             self.name,
             board_names(view, self.boards)
@@ -175,6 +174,9 @@ impl Provision {
     pub fn use_existing(&mut self, client: &mut Client) -> Result<()> {
         for (name, boards) in take(&mut self.separated) {
             adopt_as_new(client, &name, boards)?;
+        }
+        for (name, id) in take(&mut self.renewed) {
+            renew_id(client, &name, id)?;
         }
         let (placements, adopted) = (take(&mut self.founding), take(&mut self.adopted));
         if placements.is_empty() && adopted.is_empty() {
@@ -198,14 +200,13 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
     if volumes.is_empty() {
         return Ok(());
     }
-    let (view, mut templates) = (client.view()?, BTreeMap::new());
-    for volume in &volumes {
-        if let Origin::Template(name) = &volume.origin {
-            let boards = templates.entry(name.to_string()).or_insert(BoardSet(0));
-            *boards = *boards | volume.boards;
-        }
-    }
-    template_copy::provide_all(client, &view, &templates)?;
+    let mut lacking = Provision::default();
+    lacking.add_templates(volumes.iter().filter_map(|it| match &it.origin {
+        Origin::Template(name) => Some((name.to_string(), it.boards)),
+        _ => None,
+    }));
+    let view = client.view()?;
+    template_copy::provide_all(client, &view, &lacking.templates)?;
     let mut created = Vec::new();
     for volume in volumes {
         let is_blank = volume.is_blank();
@@ -300,21 +301,19 @@ pub struct Growth {
 
 impl Growth {
     /// The plan's line for it.
-    pub fn describe(&self) -> String {
+    pub fn describe(&self) -> Text {
         let (name, from, to) = (&self.name, Size(self.from), Size(self.to));
         match self.from < self.to {
-            true => format!("volume {name}: grows from {from} to {to}"),
-            false => format!("volume {name}: is to have {to}, and no longer {from}"),
+            true => text!("volume {name}: grows from {from} to {to}"),
+            false => text!("volume {name}: is to have {to}, and no longer {from}"),
         }
     }
 
     /// What to tell an operator whose command does not grow it.
-    pub fn advice(&self) -> Option<String> {
+    pub fn advice(&self) -> Option<Text> {
         let (name, from, to) = (&self.name, Size(self.from), Size(self.to));
         (self.from < self.to).then(|| {
-            format!(
-                "volume {name} has {from}, less than its `size` of {to}: `hearth apply` grows it"
-            )
+            text!("volume {name} has {from}, less than its `size` of {to}: `hearth apply` grows it")
         })
     }
 }
@@ -339,8 +338,8 @@ pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
 }
 
 /// Says that the boards have yet to grow a volume.
-pub(super) fn growth_note(name: &VolumeName, bytes: u64) -> String {
-    format!(
+pub(super) fn growth_note(name: &VolumeName, bytes: u64) -> Text {
+    text!(
         "volume {name} grows to {} as soon as its board is there and has the space",
         Size(bytes)
     )

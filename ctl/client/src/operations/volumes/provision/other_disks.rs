@@ -30,7 +30,7 @@ pub fn refuse_unused_pools(client: &mut Client, view: &ClusterView, new: &[Missi
             .iter()
             .find(|it| it.boards.has(board))
             .map_or("", |it| it.name());
-        let why = format!(
+        let why = text!(
             "{} lacks the volume {volume}, which may be on {}: that disk has a pool which the board does not use. \
              {advice}. To start over with a new volume instead, unplug that disk and repeat this command",
             list.board,

@@ -30,7 +30,7 @@ impl<'a> Survey<'a> {
         let passed_over = self.silent(volume.boards) - chosen.all;
         if volume.id.is_none() && !passed_over.is_empty() {
             // A cluster that is founded again chooses that board, and could take a deleted guest's copy for the newest.
-            self.found.notes.push(format!(
+            self.found.notes.push(text!(
                 "{} could not be asked for an earlier volume {}. If `hearth volume list` later shows one there, export \
                  what you need of it, and remove it",
                 board_names(self.view, passed_over),

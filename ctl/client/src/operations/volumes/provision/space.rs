@@ -51,7 +51,7 @@ impl Survey<'_> {
         let fullest = disks()
             .min_by_key(|it| it.free_bytes)
             .filter(|it| is_thin && bytes > it.free_bytes);
-        let note = fullest.map(|disk| format!(
+        let note = fullest.map(|disk| text!(
                 "volume {name} is thin and may grow to {}, but {} has only {} free: watch `hearth volume list`, \
                  since a guest cannot write to a full pool",
             Size(bytes), disk.board, Size(disk.free_bytes)));
@@ -110,7 +110,7 @@ impl Survey<'_> {
             return Ok(());
         };
         if let Some(most) = sizes().max().filter(|it| *it > to) {
-            self.found.notes.push(format!(
+            self.found.notes.push(text!(
                 "volume {name} has {}, more than its `size` of {}: no volume shrinks, so write `size = {}`",
                 Size(most),
                 Size(to),
@@ -134,7 +134,7 @@ impl Survey<'_> {
             if let Some(disk) = disks.find(|it| growth(it) > it.free_bytes) {
                 return Err(refusal(
                     Code::NoSpace,
-                    format!(
+                    text!(
                         "volume {name} cannot grow to {}: {} has {} free",
                         Size(to),
                         disk.board,

@@ -13,7 +13,7 @@ use crate::operations::replicas::{board_names, holds_image, restore_advice};
 use crate::operations::volumes::disks::{Disk, VolumeInfo, disk_of, is_to_run};
 use crate::plan::executor::refusal;
 use crate::plan::loss::{Loss, LossKind, SnapshotName, VolumeSize};
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 /// The cluster, its disks and the configuration, while they are compared.
 pub(super) struct Survey<'a> {
@@ -62,10 +62,10 @@ impl Survey<'_> {
     }
 
     /// Adds a line to the plan. `guest` is the one whose next start it waits for.
-    pub fn effect(&mut self, name: &VolumeName, guest: Option<GuestId>, text: &str) {
+    pub fn effect(&mut self, name: &VolumeName, guest: Option<GuestId>, text: impl Into<Text>) {
         self.found.effects.push(Effect {
             name: name.to_string(),
-            text: format!("volume {name}: {text}"),
+            text: text!("volume {name}: ") + text,
             at_next_start: guest.is_some_and(|it| self.view.is_owned(it)),
         });
     }
@@ -73,7 +73,7 @@ impl Survey<'_> {
     /// The loss of a copy of a volume that `boards` have.
     fn loss(&self, kind: LossKind, name: &VolumeName, boards: BoardSet, text: &str) -> Loss {
         let bytes = boards.iter().filter_map(|it| self.size_on(it, name)).max();
-        Loss::new(kind, name.as_str(), format!("volume {name}: {text}"))
+        Loss::new(kind, name.as_str(), text!("volume {name}: {text}"))
             .of(&[VolumeSize::new(name, bytes)])
     }
 
@@ -206,7 +206,7 @@ impl Survey<'_> {
         let board = self.view.board_name(board);
         Err(refusal(
             Code::AlreadyExists,
-            format!(
+            text!(
                 "{board} has another volume {name}, with snapshots ({}): remove it first (`hearth volume remove \
                  {name} --board {board}`)",
                 listed(&foreign, "and")
@@ -228,7 +228,7 @@ impl Survey<'_> {
         if self.size_on(home, name).is_none() {
             return Err(refusal(
                 Code::Conflict,
-                format!(
+                text!(
                     "guest {guest} would go to {to}, and its volume {name} is on {from}. `hearth \
                      migrate {guest} --to {to}` takes the volume along, while {from} is still in \
                      the configuration. If {from} is gone for good, create the volume on {to} \
@@ -286,7 +286,10 @@ impl Survey<'_> {
             first.is_none_or(|it| it == *board)
                 || self.copy_on(*board, name).is_some_and(|it| it.replica != 0)
         };
-        let holder = holders.iter().find(has_data);
+        // What other boards have of a local volume is a former copy at best.
+        let only = present.filter(|it| it.kind == VolumeKind::Local && volume.kind != it.kind);
+        let holder =
+            (holders.iter().filter(has_data)).find(|it| only.is_none_or(|own| own.board == *it));
         // Until its next start the guest may write to the volume that it has, so a copy made now would be outdated.
         // A resync could not prove that such a copy is an ancestor, and would keep it as a snapshot.
         let has_keeper = boards.iter().all(|it| self.disk(it).is_some());
@@ -339,7 +342,7 @@ impl Survey<'_> {
             }
             // A template can be added only once the cluster is up, so its first guests have to wait for it.
             Err(error) if error.code == Code::NotFound && present.is_some() => {
-                self.found.notes.push(format!(
+                self.found.notes.push(text!(
                     "volume {name}: {error}, and `hearth apply` then creates the volume"
                 ));
                 self.note_absent(volume, boards, false);
@@ -352,7 +355,7 @@ impl Survey<'_> {
 
     /// Notes that a volume has to wait for boards whose disks are unknown.
     pub fn note_silent(&mut self, name: &VolumeName, silent: BoardSet) {
-        let note = format!(
+        let note = text!(
             "volume {name}: {} does not answer, or has no disk with volumes; `hearth apply` looks again",
             board_names(self.view, silent)
         );
@@ -365,23 +368,20 @@ impl Survey<'_> {
         let (name, guest) = (&volume.name, &volume.guest);
         let restore = volume.id.and_then(|it| restore_advice(self.view, it));
         let restore = match restore {
-            Some(advice) => format!("{advice}. Do that"),
+            Some(advice) => text!("{advice}. Do that"),
             None => "Put the disk back".into(),
         };
+        let create = advice!("hearth volume create {name}");
         let source = match volume.origin() {
-            Some(Origin::Image(ref image @ ImageSource::Url(ref it))) => {
-                let raw = if image.is_raw() { " --raw" } else { "" };
-                Some(format!(
-                    " --from '{image}' --checksum '{}'{raw}",
-                    it.checksum()
-                ))
+            Some(Origin::Image(image)) => {
+                let mut create = create.with_option("--from", &image);
+                if let ImageSource::Url(url) = &image {
+                    create = create.with_option("--checksum", url.checksum());
+                }
+                Some(create.with_flag("--raw", image.is_raw()))
             }
-            Some(Origin::Image(image @ ImageSource::Raw(_))) => {
-                Some(format!(" --from {image} --raw"))
-            }
-            Some(Origin::Image(image)) => Some(format!(" --from {image}")),
-            Some(Origin::Template(template)) => Some(format!(" --template {template}")),
-            Some(Origin::Zeros) => Some(String::new()),
+            Some(Origin::Template(template)) => Some(create.with_option("--template", template)),
+            Some(Origin::Zeros) => Some(create),
             _ => None,
         };
         if source.is_none()
@@ -389,34 +389,31 @@ impl Survey<'_> {
             && self.silent(boards).is_empty()
         {
             let remedy = match is_lost {
-                true => format!(
+                true => text!(
                     "It may have held data. {restore}, or start over with `hearth volume create {name} \
                      --from FILE`"
                 ),
-                false => "Put the file back, and run `hearth apply`".into(),
+                false => text!("Put the file back, and run `hearth apply`"),
             };
-            self.found.notes.push(format!(
+            self.found.notes.push(text!(
                 "volume {name} of guest {guest} is missing on {}, and its image is not there either. {remedy}",
                 board_names(self.view, boards)
             ));
         }
         let is_lost = is_lost && source.is_some();
-        if let Some(mut options) = source.filter(|_| is_lost) {
-            let how = if options.is_empty() {
-                ""
-            } else {
-                "from its image "
+        if let Some(mut create) = source.filter(|_| is_lost) {
+            let how = match create.options.is_empty() {
+                true => "",
+                false => "from its image ",
             };
             if volume.source.bytes > 0 {
-                options += &format!(" --size {}M", volume.source.bytes.div_ceil(1 << 20));
+                let mib = volume.source.bytes.div_ceil(1 << 20);
+                create = create.with_option("--size", format_args!("{mib}M"));
             }
-            if volume.source.thin {
-                options += " --thin";
-            }
-            self.found.notes.push(format!(
+            let create = create.with_flag("--thin", volume.source.thin);
+            self.found.notes.push(text!(
                 "volume {name} of guest {guest} is missing on {}. It may have held data, so \
-                 it is not made {how}again. {restore}, or start over with \
-                 `hearth volume create {name}{options}`",
+                 it is not made {how}again. {restore}, or start over with {create}",
                 board_names(self.view, boards)
             ));
         }
@@ -441,7 +438,7 @@ impl Survey<'_> {
             let takes = |it: &Configured| it.name == name && !(it.boards & boards).is_empty();
             let is_unused = self.is_released(volume) && !self.configured.iter().any(takes);
             if is_unused && !boards.is_empty() {
-                let text = format!(
+                let text = text!(
                     "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
                     self.view.guest_name(volume.guest),
                     self.size_and_boards(state.boards_of(volume), &name)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet, VolumeId};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
 use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
@@ -10,9 +10,9 @@ use storage::VolumeName;
 use toml_edit::DocumentMut;
 
 use super::missing::{Growth, Missing, Origin, Overwritten, Placement};
-use crate::Result;
 use crate::operations::volumes::disks::mib;
 use crate::plan::loss::Loss;
+use crate::{Result, Text};
 
 /// A volume as the configuration has it.
 pub struct Configured {
@@ -174,6 +174,8 @@ pub struct Provision {
     pub adopted: Vec<(VolumeName, BoardSet)>,
     /// The copies of kept volumes that become volumes of their own.
     pub separated: Vec<(VolumeName, BoardSet)>,
+    /// The kept volumes that get new IDs, with their present ones.
+    pub renewed: Vec<(VolumeName, VolumeId)>,
     /// Volumes that are smaller than their `size`.
     pub small: Vec<Growth>,
     /// What the change does to data that exist.
@@ -185,7 +187,7 @@ pub struct Provision {
     /// The boards on which this or an earlier run creates the volumes that guests gain, by volume.
     pub created_on: BTreeMap<String, BoardSet>,
     /// Differences that the tool leaves as they are, and what to do about them.
-    pub notes: Vec<String>,
+    pub notes: Vec<Text>,
     /// True if a guest waits for a template that no board has.
     pub awaits_template: bool,
     /// Volumes without which their guests cannot start.
@@ -295,7 +297,7 @@ pub struct Effect {
     /// The volume.
     pub name: String,
     /// What happens to it, with its size.
-    pub text: String,
+    pub text: Text,
     /// Whether it happens only when its guest next starts.
     pub at_next_start: bool,
 }

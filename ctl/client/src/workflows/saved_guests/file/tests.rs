@@ -32,7 +32,7 @@ fn refusal(bytes: &[u8]) -> Option<String> {
         }
         Err(error) => {
             assert_eq!(error.code, Code::Damaged);
-            Some(error.message)
+            Some(error.message.into())
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::operations::replicas::{names_in, verdict_text};
 use crate::operations::volumes::disks::hosts;
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::devices::SavedDisk;
-use crate::{ClusterView, Code, Result};
+use crate::{ClusterView, Code, Result, Text};
 
 /// The cluster state has the sizes of disks in whole MiB, and a record in sectors of 512 bytes.
 pub const SECTORS_PER_MIB: u64 = 2048;
@@ -190,21 +190,21 @@ pub fn refusal(
     class: Class,
     to: Option<BoardId>,
     why: Denied,
-) -> String {
+) -> Text {
     let name = view.guest_name(id);
     match why {
-        Denied::Running => format!(
+        Denied::Running => text!(
             "{name} runs, or is about to: `hearth guest stop {name} --wait` stops it, \
              and its memory is lost"
         ),
         Denied::NoBoard => {
             let verdicts = verdicts(view, id, &class, to).into_iter();
             let verdicts = Vec::from_iter(verdicts.map(|it| verdict_text(view, id, it.0, &it.1)));
-            format!(
+            text!(
                 "no board can take {name} as it was saved: {}",
-                verdicts.join("; ")
+                Text::join(verdicts, "; ")
             )
         }
-        other => words::denied(other).into(),
+        other => words::denied(other),
     }
 }

@@ -30,7 +30,7 @@ use crate::plan::executor::{self, Effects, Request, authorize};
 use crate::plan::loss::{Loss, LossKind};
 use crate::plan::planned::{Cancellable, Planned};
 use crate::workflows::saved_guests::file::{Contents, inspect};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Text, Waited};
 use identity::Identity;
 use matching::{check_matches, check_placeable, class};
 use start::{Resumed, Start};
@@ -85,7 +85,7 @@ impl FileStamp {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Restored {
     /// A summary sentence.
-    pub done: String,
+    pub done: Text,
     /// The guest's name.
     pub guest: String,
     /// The board that runs it.
@@ -171,7 +171,7 @@ impl<'a> Request for Resume<'a> {
             Waited::Complete => restore(client, &start, &losses)?,
             Waited::Cancelled(_) => None,
             Waited::TimedOut(_) => {
-                return Err(Code::Timeout.error(format!(
+                return Err(Code::Timeout.error(text!(
                     "{0} has not stopped yet (see `hearth why {0}`): restore it once it has",
                     request.guest
                 )));
@@ -191,7 +191,7 @@ fn prepare<'a>(
     contents: &'a Contents,
 ) -> Result<(Start<'a>, Vec<Loss>)> {
     let to = optional_board(client, request.to.as_deref())?;
-    let id = view.guest_named(&request.guest).map_err(|error| error.map_message(|why| format!(
+    let id = view.guest_named(&request.guest).map_err(|error| error.map_message(|why| text!(
                 "{why}. A restore needs the guest: copy its [[guest]] table into the configuration, run `hearth \
                  apply`, and restore with --force. If it was made from an image, create it again as it was, with an \
                  ssh key if it had one"
@@ -234,7 +234,7 @@ fn memory_loss(view: &ClusterView, id: GuestId, force: bool) -> Result<Option<Lo
         Phase::Unowned => "waiting to run",
         phase => words::phase(phase),
     };
-    Err(Code::Conflict.error(format!(
+    Err(Code::Conflict.error(text!(
         "{name} is {state}, and only a stopped guest is restored: `hearth guest stop \
          {name} --wait` or --force stops it, and its memory is lost"
     )))
@@ -287,7 +287,7 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
     }
     let (board, seconds) = (client.board_name(board), started.elapsed().as_secs_f64());
     Ok(Some(Restored {
-        done: format!(
+        done: text!(
             "{guest} has resumed on {board} from {}: {} in {seconds:.1} s",
             path.display(),
             Size(contents.bytes)
@@ -328,7 +328,7 @@ fn undo(
         identity::set(client, id, own)
     });
     client.note(match undone {
-        Ok(()) => format!("{guest} has the volumes and addresses that it had before the restore"),
-        Err(why) => format!("{guest} keeps the volumes and addresses of the file: {why}"),
+        Ok(()) => text!("{guest} has the volumes and addresses that it had before the restore"),
+        Err(why) => text!("{guest} keeps the volumes and addresses of the file: {why}"),
     });
 }

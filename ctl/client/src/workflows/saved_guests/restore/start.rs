@@ -69,12 +69,12 @@ impl Start<'_> {
             };
             if !retries || wait_stopped(client, self.id)? != Waited::Complete {
                 let state = match is_stopped {
-                    true => format!("{} is stopped", self.guest),
-                    false => format!("see `hearth why {}`", self.guest),
+                    true => text!("{} is stopped", self.guest),
+                    false => text!("see `hearth why {}`", self.guest),
                 };
                 return Err(why
                     .into_error(self.guest, &client.board_name(board))
-                    .map_message(|why| format!("{why}; {state}")));
+                    .map_message(|why| text!("{why}; {state}")));
             }
             for disk in &mut disks {
                 disk.sectors = disk.sectors.next_multiple_of(SECTORS_PER_MIB);
@@ -164,8 +164,9 @@ fn assign_owner(
             return Ok((known.owner, StreamId { guest, epoch, id }));
         }
         if started.elapsed() > RUN_TIMEOUT {
-            return Err(Code::Failed
-                .error("the guest was given to a board and left it again: see `hearth events`"));
+            return Err(Code::Failed.error(text!(
+                "the guest was given to a board and left it again: see `hearth events`"
+            )));
         }
     }
 }

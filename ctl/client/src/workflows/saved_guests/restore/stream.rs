@@ -86,8 +86,9 @@ impl Source for RecordSource<'_> {
 
     fn peek(&mut self, _max: usize) -> Result<&[u8]> {
         if self.consumed == self.section.len() && !self.is_finished {
-            let changed =
-                |why| Code::Damaged.error(format!("the file has changed while it was sent: {why}"));
+            let changed = |why: String| {
+                Code::Damaged.error(format!("the file has changed while it was sent: {why}"))
+            };
             self.consumed = 0;
             if self.sections.next(&mut self.section).map_err(changed)? {
                 adapt(&mut self.section, self.disks);

@@ -25,7 +25,7 @@ use crate::operations::volumes::task::{exchange, run_when_released};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::volumes::StoredVolume;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 /// The volumes of a saved guest, and the board that they go to.
 pub struct VolumeRestore {
@@ -82,10 +82,10 @@ impl VolumeRestore {
                     .iter()
                     .map(|it| verdict_text(view, guest, it.0, &it.1)),
             );
-            return Err(Code::Refused.error(format!(
+            return Err(Code::Refused.error(text!(
                 "no board can take {} as it was saved: {}",
                 view.guest_name(guest),
-                why.join("; ")
+                Text::join(why, "; ")
             )));
         };
         check_current_data(client, view, guest, board)?;
@@ -192,7 +192,7 @@ impl VolumeRestore {
         // Missing and shared volumes come last, so that they never stand beside old ones.
         self.import(client, view, path).inspect_err(|_| {
             if let Err(why) = pool.undo(client) {
-                client.note(format!("the other volumes stay restored: {why}"));
+                client.note(text!("the other volumes stay restored: {why}"));
             }
         })
     }
@@ -234,7 +234,7 @@ impl VolumeRestore {
             let task = exchange(name, &current.staged_as, &current.kept_as);
             client
                 .uncancellable(|client| run_when_released(client, view, self.board, &task))
-                .map_err(|error| error.map_message(|why| format!("{why}. {warning}")))?;
+                .map_err(|error| error.map_message(|why| text!("{why}. {warning}")))?;
         }
         Ok(())
     }
@@ -285,7 +285,7 @@ fn check_current_data(
         return Ok(());
     }
     let (name, board) = (view.guest_name(guest), view.board_name(board));
-    Err(Code::Conflict.error(format!(
+    Err(Code::Conflict.error(text!(
         "{board} is not known to have the current data of {name}, which must be \
          kept: start {name} once, or name its other board by --to, or choose a copy \
          by `hearth volume force`"

@@ -23,7 +23,7 @@ use crate::operations::volumes::repair::{diagnose, with_repair};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::{Cancellable, Planned};
 use crate::workflows::saved_guests::file;
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, Text, WithCode as _};
 use stream::Received;
 use volumes::SaveSnapshot;
 
@@ -44,7 +44,7 @@ pub struct SaveRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SaveReport {
     /// A summary sentence.
-    pub done: String,
+    pub done: Text,
     /// The guest's name.
     pub guest: String,
     /// The file.
@@ -149,7 +149,7 @@ impl SaveRequest {
         let seconds = started.elapsed().as_secs_f64();
         let downtime_ms = f64::from(summary.still_us) / 1000.0;
         Ok(Cancellable::Complete(SaveReport {
-            done: format!(
+            done: text!(
                 "{guest} is saved to {}: {sizes} in {seconds:.1} s; it was paused for \
                  {downtime_ms:.1} ms, and keeps running",
                 self.file.display()
@@ -171,7 +171,7 @@ fn new_stream(view: &ClusterView, name: &str) -> Result<(BoardId, StreamId)> {
     view.refuse_if_waiting(id)?;
     let guest = view.state.guest(id);
     let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
-        return Err(Code::Conflict.error(format!(
+        return Err(Code::Conflict.error(text!(
             "{name} is not running, and only a guest that runs is saved: see `hearth why {name}`"
         )));
     };

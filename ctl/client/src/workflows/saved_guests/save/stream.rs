@@ -200,17 +200,17 @@ fn refusal_error(refusal: SaveRefusal, guest: &str, board: &str) -> Error {
     let (code, reason) = match refusal {
         SaveRefusal::NotHere => (
             Code::Conflict,
-            format!(
+            text!(
                 "it does not run on {board} any more: `hearth why {guest}` says where it is; try again"
             ),
         ),
         SaveRefusal::Busy => (
             Code::Busy,
-            format!("{board} is busy with other migrations or saves: try again later"),
+            text!("{board} is busy with other migrations or saves: try again later"),
         ),
         SaveRefusal::NoRoom => (
             Code::NoSpace,
-            format!(
+            text!(
                 "{board} has no memory left for its dirty log, or its disk is too slow to pause it: \
                  see `hearth board log {board}`"
             ),
@@ -221,16 +221,16 @@ fn refusal_error(refusal: SaveRefusal, guest: &str, board: &str) -> Error {
         ),
         SaveRefusal::Silent => (
             Code::Unreachable,
-            format!("{board} lost contact with this client"),
+            text!("{board} lost contact with this client"),
         ),
         SaveRefusal::Pinned => (
             Code::Refused,
-            format!("{board} does not copy its volumes: try again"),
+            text!("{board} does not copy its volumes: try again"),
         ),
         SaveRefusal::Frozen => (
             Code::Conflict,
-            format!("it is frozen: {board} has no lease just now"),
+            text!("it is frozen: {board} has no lease just now"),
         ),
     };
-    code.error(format!("{guest} is not saved: {reason}"))
+    code.error(text!("{guest} is not saved: {reason}"))
 }

@@ -19,10 +19,14 @@ use crate::workflows::upgrade::founding::{check_voters, lost_by_founding};
 use crate::workflows::upgrade::sd_card::request_step;
 use crate::workflows::upgrade::{UpgradeHost, UpgradeRequest};
 use crate::workflows::{kept_config, server_guest};
-use crate::{Client, Code, Error, Result};
+use crate::{Client, Code, Error, Phrase, Result};
 
-const BY_HAND: &str = "Shut the cluster down with its own release's tool, and run `hearth flash --update` on every SD \
-     card, or `hearth up` in a lab";
+static BY_HAND: Phrase = Phrase::new(|| {
+    text!(
+        "Shut the cluster down with its own release's tool, and run `hearth flash --update` on every SD \
+     card, or `hearth up` in a lab"
+    )
+});
 
 /// Refuses if a board has greeted the `earlier` client, and has told it nothing more.
 pub fn refuse_unreachable_release(earlier: &Client, survey: &Survey) -> Result<()> {
@@ -32,12 +36,12 @@ pub fn refuse_unreachable_release(earlier: &Client, survey: &Survey) -> Result<(
         let why = match earlier.encryption_support(board) {
             None => continue,
             Some(Support::LacksEntropy) if earlier.outline.encrypt => {
-                format!(
+                text!(
                     "{name} runs a release before 0.3.0, or cannot encrypt. {}",
                     missing_seed(&name)
                 )
             }
-            Some(_) => format!(
+            Some(_) => text!(
                 "{name} runs a release before 0.3.0. Upgrade it to 0.3.0 first. Or: {BY_HAND}"
             ),
         };
@@ -94,7 +98,7 @@ impl Conversion {
                 } else {
                     " with the tool of 0.3.0"
                 };
-                let why = format!(
+                let why = text!(
                     "the cluster and its configuration differ about {name}. Run `hearth apply`{tool} first"
                 );
                 return Err(refusal(Code::Conflict, why));
@@ -111,7 +115,7 @@ impl Conversion {
             (false, false) => {
                 kept_config::check_current(&mut self.earlier, &self.view).map_err(|error| {
                     error.map_message(|why| {
-                        format!("{why}. Until the upgrade, other commands need the tool of 0.3.0")
+                        text!("{why}. Until the upgrade, other commands need the tool of 0.3.0")
                     })
                 })
             }
@@ -144,9 +148,9 @@ impl Conversion {
         let card = request_step(&mut self.earlier, board, CardStep::Look)?;
         let card = card.ok_or_else(|| stopped_answering(&name))?;
         let why = if card.sectors == 0 {
-            "does not boot from an SD card of `hearth flash`"
+            text!("does not boot from an SD card of `hearth flash`")
         } else if !card.can_try {
-            "has a loader (EEPROM) from before October 2022, which cannot try another image"
+            "has a loader (EEPROM) from before October 2022, which cannot try another image".into()
         } else if card.on_trial
             || running_image(&mut self.earlier, board)?.is_some_and(|it| it.claimant.is_some())
         {
@@ -154,7 +158,7 @@ impl Conversion {
         } else {
             return host.check_package(self.configuration.images.total_bytes());
         };
-        let why = format!(
+        let why = text!(
             "{name} runs 0.3.0 and {why}, so it cannot be upgraded over the network. {BY_HAND}"
         );
         Err(refusal(Code::Unsupported, why))
@@ -175,7 +179,7 @@ impl Conversion {
         let (disk, alerts) = disk.zip(alerts).ok_or_else(|| stopped_answering(&name))?;
         let has_extents = disk.format == DiskFormat::Extents;
         if let Some(obstacle) = disk.obstacle.filter(|_| has_extents) {
-            let why = format!(
+            let why = text!(
                 "the extents on the disk of {name} cannot be converted in place: {}. Switch {name} off, and run \
                  `hearth volume convert DISK` (docs/reference/extents.md)",
                 obstacle_text(obstacle, Size(disk.needed_bytes))
@@ -206,7 +210,7 @@ impl Conversion {
         if lost.is_empty() {
             return Ok(());
         }
-        let why = format!(
+        let why = text!(
             "no voter has a journal that works, so the cluster would be founded again without {lost}. Add what you \
              want to keep to the configuration, or add a witness, and run `hearth apply` with the tool of 0.3.0"
         );

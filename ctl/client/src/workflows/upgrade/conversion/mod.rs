@@ -30,7 +30,7 @@ use crate::operations::load::check_with_lock;
 use crate::operations::power::force_after_s;
 use crate::operations::replicas::board_names;
 use crate::plan::executor::{self, stale_plan};
-use crate::{Client, ClusterView, Code, Error, Planned, Result, Waited, WithCode as _};
+use crate::{Client, ClusterView, Code, Error, Planned, Result, Text, Waited, WithCode as _};
 use survey::Survey;
 
 /// An upgrade from 0.3.0, as far as it is still to be done.
@@ -196,12 +196,12 @@ impl Conversion {
         self.downtime.push(Downtime {
             kind: DowntimeKind::ClusterRestart,
             guest: None,
-            text: format!("{what}. They lose their memory, and what is on their ephemeral disks"),
+            text: text!("{what}. They lose their memory, and what is on their ephemeral disks"),
         });
         for guest in self.guests_with_images_in_ram(client)? {
             self.downtime.push(Downtime {
                 kind: DowntimeKind::ImageLoss,
-                text: format!(
+                text: text!(
                     "an image of guest {guest} is in no pool and in no new boot package, so it has to be uploaded \
                      again before the guest can start"
                 ),
@@ -250,7 +250,7 @@ impl Conversion {
             absent.downtime.push(Downtime {
                 kind: DowntimeKind::Reform,
                 guest: None,
-                text: format!(
+                text: text!(
                     "the cluster is re-formed without {0}. Make sure that {0} is off. Guests whose copy there is in \
                      sync wait until it is back and upgraded, or for `hearth volume force`",
                     absent.name
@@ -261,20 +261,20 @@ impl Conversion {
         boards
     }
 
-    fn steps(&self) -> Vec<String> {
+    fn steps(&self) -> Vec<Text> {
         let names = |boards| board_names(&self.view, boards);
         let mut steps = Vec::new();
         if !self.stale_trials().is_empty() {
             let names = names(self.stale_trials());
-            steps.push(format!("end the interrupted trial on {names}"));
+            steps.push(text!("end the interrupted trial on {names}"));
         }
         if !self.to_write().is_empty() {
-            steps.push(format!(
+            steps.push(text!(
                 "write the new image to the SD card of {}",
                 names(self.to_write())
             ));
             steps.extend(self.stops_guests().then(|| {
-                format!(
+                text!(
                     "shut all guests down, and pull the plug of any that still runs after {}",
                     duration_text(self.force_after_s)
                 )
@@ -291,7 +291,7 @@ impl Conversion {
         }
         for witness in self.earlier_witnesses().iter() {
             let name = self.view.board_name(witness);
-            let step = format!(
+            let step = text!(
                 "wait for you to restart the witness {name} with this tool (`hearth witness {name}`)"
             );
             steps.push(match self.survey.has_leader() {
@@ -303,7 +303,7 @@ impl Conversion {
             steps.push("wait until the cluster has returned, and its guests run".into());
             if let Some(server) = server_guest(&self.view.state) {
                 let name = self.view.guest_name(server);
-                steps.push(format!(
+                steps.push(text!(
                     "the page and the API are down until guest {name} is updated too"
                 ));
             }
@@ -312,7 +312,7 @@ impl Conversion {
         steps
     }
 
-    fn operator_advice(&self) -> Option<String> {
+    fn operator_advice(&self) -> Option<Text> {
         let state = &self.view.state;
         let is_steered = !state.placements.records.is_empty()
             || state.guests().any(|it| it.2.manager == Manager::Kubernetes)
@@ -359,7 +359,7 @@ impl Conversion {
             let covers =
                 |it: &OutdatedBoard| it.name == board.name && (is_absent(it) || !is_absent(board));
             if !planned.iter().any(covers) {
-                return Err(stale_plan(board));
+                return Err(stale_plan(board.to_string()));
             }
         }
         let accepted = Vec::from_iter(planned.iter().flat_map(|it| it.downtime.clone()));
@@ -404,7 +404,7 @@ fn completed(waited: Waited, failure: &str) -> Result<()> {
         Waited::Complete => Ok(()),
         Waited::Cancelled(_) => Err(interrupted()),
         Waited::TimedOut(pending) => {
-            Err(Code::Timeout.error(format!("{failure}: {}", pending.join("; "))))
+            Err(Code::Timeout.error(text!("{failure}: {}", Text::join(&pending, "; "))))
         }
     }
 }

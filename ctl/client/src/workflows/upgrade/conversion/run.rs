@@ -18,7 +18,7 @@ use crate::workflows::upgrade::claim::UpgradeClaim;
 use crate::workflows::upgrade::rollout::{SETTLE_TIMEOUT, has_rejoined};
 use crate::workflows::upgrade::sd_card::request_step;
 use crate::workflows::upgrade::{UpgradeHost, Upgraded};
-use crate::{Client, ClusterView, Code, Result, Waited};
+use crate::{Client, ClusterView, Code, Result, Text, Waited};
 
 /// How long the cluster may take to return, which includes the operator's restart of a witness.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -45,19 +45,19 @@ impl Conversion {
         if let Err(error) = tried {
             client.cancel_token().reset();
             let outcome = match self.go_back(client, trying) {
-                Ok(()) => format!(
+                Ok(()) => text!(
                     "0.3.0 runs on {} as before",
                     board_names(&self.view, trying)
                 ),
                 Err(error) => error.message,
             };
             claim.release(&mut self.earlier);
-            report.done = format!("{}. The upgrade stops here: {outcome}", error.message);
+            report.done = text!("{}. The upgrade stops here: {outcome}", error.message);
             let is_past_return =
                 !self.hosts(self.survey.kept).is_empty() && !self.is_quorum(trying);
             if is_past_return && !self.survey.has_leader() {
                 let names = board_names(&self.view, trying);
-                report.next.push(format!(
+                report.next.push(text!(
                     "the other boards have this release, and no guest runs while they wait for {names}: switch \
                      {names} off, and repeat the command"
                 ));
@@ -73,7 +73,7 @@ impl Conversion {
         }
         claim.release(&mut self.earlier);
         if let Err(error) = self.await_return(client) {
-            report.done = format!("{}. {REPEAT}", error.message);
+            report.done = text!("{}. {REPEAT}", error.message);
             return Ok(report);
         }
         let late = self.await_guests(client)?;
@@ -94,7 +94,7 @@ impl Conversion {
         completed(waited, "the cluster has not returned yet")
     }
 
-    fn poll_return(&mut self, client: &mut Client) -> Result<Vec<String>> {
+    fn poll_return(&mut self, client: &mut Client) -> Result<Vec<Text>> {
         let (participants, absent) = (self.participants(), self.absent());
         let survey = Survey::take(client, &mut self.earlier, participants | absent)?;
         // The first request may have been lost.
@@ -104,20 +104,20 @@ impl Conversion {
         let returned = self.hosts(survey.earlier) | (survey.earlier & absent);
         if !returned.is_empty() && !(survey.has_leader() && absent.covers(returned)) {
             let names = board_names(&self.view, returned);
-            return Err(Code::Conflict.error(format!("0.3.0 runs on {names} again")));
+            return Err(Code::Conflict.error(text!("0.3.0 runs on {names} again")));
         }
         let mut pending = Vec::new();
         for board in participants.iter() {
             let name = self.view.board_name(board);
             if survey.earlier.has(board) {
-                pending.push(format!(
+                pending.push(text!(
                     "restart the witness {name} with this tool now: `hearth witness {name}`"
                 ));
             } else if !survey.kept.has(board) || survey.standing_aside().has(board) {
                 if survey.kept.has(board) {
                     fail_if_unconverted(client, board, &name)?;
                 }
-                pending.push(format!(
+                pending.push(text!(
                     "{name} is restarting, and converts what it has stored"
                 ));
             }
@@ -140,13 +140,13 @@ impl Conversion {
         };
         let missing = participants.iter().filter(|it| !is_in(*it));
         Ok(missing
-            .map(|it| format!("{} is not in the cluster yet", view.board_name(it)))
+            .map(|it| text!("{} is not in the cluster yet", view.board_name(it)))
             .collect())
     }
 
     /// Waits for the guests that ran before, and for the server guest. Returns a sentence for each that does not run,
     /// and after a reform for each that should.
-    fn await_guests(&self, client: &mut Client) -> Result<Vec<String>> {
+    fn await_guests(&self, client: &mut Client) -> Result<Vec<Text>> {
         let before = &self.view;
         let ran = before
             .state
@@ -162,7 +162,7 @@ impl Conversion {
                 is_listed && guest.wanted == Wanted::Running && guest.phase != Phase::Running
             });
             Vec::from_iter(late.map(|it| {
-                format!(
+                text!(
                     "guest {0} does not run yet: see `hearth why {0}`",
                     it.2.name
                 )
@@ -179,16 +179,16 @@ impl Conversion {
     fn conclude(&self, report: &mut Upgraded) {
         let name = |board| self.view.board_name(board);
         report.upgraded = self.participants().iter().map(name).collect();
-        report.done = format!("upgraded from 0.3.0: {}", report.upgraded.join(", "));
+        report.done = text!("upgraded from 0.3.0: {}", report.upgraded.join(", "));
         let other_image = self.with_other_image & self.survey.kept;
         report.complete = (self.survey.silent | other_image).is_empty();
         for name in self.survey.silent.iter().map(name) {
-            report.next.push(format!(
+            report.next.push(text!(
                 "{name} is left out. When it is back, run `hearth upgrade` again"
             ));
         }
         for name in other_image.iter().map(name) {
-            report.next.push(format!(
+            report.next.push(text!(
                 "{name} has another image: run `hearth upgrade` again"
             ));
         }
@@ -212,7 +212,7 @@ fn fail_if_unconverted(client: &mut Client, board: BoardId, name: &str) -> Resul
 }
 
 /// Orders a reform around the newest log, unless the cluster returns by itself. Returns what is pending.
-fn reform_if_needed(client: &mut Client, survey: &Survey, absent: BoardSet) -> String {
+fn reform_if_needed(client: &mut Client, survey: &Survey, absent: BoardSet) -> Text {
     // A board without a journal has a newer package than the converted state, which also holds the return up.
     let mut notes = survey.reports.iter().flat_map(|it| &it.1.notes);
     let is_blocked =

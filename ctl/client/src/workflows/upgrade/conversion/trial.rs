@@ -19,7 +19,7 @@ use crate::workflows::upgrade::claim::{UpgradeClaim, running_image};
 use crate::workflows::upgrade::outdated::OutdatedBoard;
 use crate::workflows::upgrade::rollout::{ROLLBACK_TIMEOUT, pack};
 use crate::workflows::upgrade::sd_card::{SdCardLoader, request_step};
-use crate::{Client, ClusterView, Code, Done, Result, Waited};
+use crate::{Client, ClusterView, Code, Done, Result, Text, Waited};
 
 /// A board that is not told to try the image in time halts. It then wakes after so many seconds, with 0.3.0.
 const WAKE_AFTER_S: u32 = 5;
@@ -32,7 +32,7 @@ impl Conversion {
         &mut self,
         host: &dyn UpgradeHost,
         claim: &mut UpgradeClaim,
-        notes: &mut Vec<String>,
+        notes: &mut Vec<Text>,
     ) -> Result<()> {
         let mut written = Vec::new();
         for id in self.hosts(self.survey.earlier).iter() {
@@ -78,7 +78,7 @@ impl Conversion {
 
     /// Shuts the cluster down, and returns as soon as no guest is left. The cluster state still says which guests are
     /// wanted, and any restart ends the shutdown. Returns a sentence for each guest whose plug was pulled.
-    fn stop_guests(&mut self, mut view: ClusterView) -> Result<Vec<String>> {
+    fn stop_guests(&mut self, mut view: ClusterView) -> Result<Vec<Text>> {
         let (earlier, force_after_s) = (&mut self.earlier, self.force_after_s);
         earlier.step("all guests shut down");
         if earlier.is_cancelled() {
@@ -118,7 +118,7 @@ impl Conversion {
         completed(waited, "the guests have not shut down")?;
         let unclean = watch.report(Done::new("")).unclean.into_iter();
         Ok(unclean
-            .map(|it| format!("guest {}: {}", it.guest, it.why))
+            .map(|it| text!("guest {}: {}", it.guest, it.why))
             .collect())
     }
 
@@ -138,9 +138,9 @@ impl Conversion {
                 if survey.on_trial.has(board) {
                     pending.extend(self.check_trial(client, host, &survey, board)?);
                 } else if survey.earlier.has(board) && self.has_forgotten_image(board)? {
-                    return Err(Code::Failed.error(format!("{name} came back with 0.3.0")));
+                    return Err(Code::Failed.error(text!("{name} came back with 0.3.0")));
                 } else {
-                    pending.push(format!("{name} is not back with the new image yet"));
+                    pending.push(text!("{name} is not back with the new image yet"));
                 }
             }
             Ok(pending)
@@ -168,22 +168,22 @@ impl Conversion {
         host: &dyn UpgradeHost,
         survey: &Survey,
         board: BoardId,
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Text>> {
         let name = self.view.board_name(board);
         let Some((image, alerts)) =
             running_image(client, board)?.zip(alerts::ask(client, board, &name)?)
         else {
-            return Ok(Some(format!("{name} does not answer")));
+            return Ok(Some(text!("{name} does not answer")));
         };
         let has_journal = self.with_journal.has(board);
         let is_fatal =
             |it: &&alerts::Alert| it.kind == "package" || has_journal && it.is_disk_lost();
         let why = if let Some(alert) = alerts.iter().find(is_fatal) {
-            alert.to_string()
+            alert.to_string().into()
         } else if image.id != host.image_id() {
-            format!("{name} came back with another image")
+            text!("{name} came back with another image")
         } else if has_journal && !survey.standing_aside().has(board) {
-            format!("the new image does not recognise the disk of {name}")
+            text!("the new image does not recognise the disk of {name}")
         } else {
             return Ok(None);
         };
@@ -193,7 +193,7 @@ impl Conversion {
     /// Brings these boards back to 0.3.0, without the new image on their SD cards.
     pub(super) fn go_back(&mut self, client: &mut Client, boards: BoardSet) -> Result<()> {
         let names = board_names(&self.view, boards);
-        client.step(format!("going back to 0.3.0 on {names}"));
+        client.step(text!("going back to 0.3.0 on {names}"));
         let waited = wait_for(client, Some(ROLLBACK_TIMEOUT), &mut |client| {
             let mut pending = Vec::new();
             for board in boards.iter() {
@@ -201,7 +201,7 @@ impl Conversion {
                 // A board that is busy may be about to restart on trial.
                 if card.is_none_or(|it| it.busy || it.checked > 0) {
                     request_step(client, board, CardStep::GoBack)?;
-                    pending.push(format!(
+                    pending.push(text!(
                         "{} is not back with 0.3.0 yet",
                         self.view.board_name(board)
                     ));
@@ -212,7 +212,7 @@ impl Conversion {
         let advice =
             "Boards go back by themselves within 6 minutes, or when they are switched off and on";
         completed(waited, "some boards have yet to go back")
-            .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+            .map_err(|error| error.map_message(|why| text!("{why}. {advice}")))?;
         self.await_earlier_leader().map(drop)
     }
 }

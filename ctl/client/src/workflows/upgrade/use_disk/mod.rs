@@ -27,7 +27,7 @@ use crate::operations::volumes::catalog::read_pool;
 use crate::operations::volumes::disks;
 use crate::operations::volumes::trouble::unresponsive;
 use crate::plan::executor::{self, refusal, stale_plan};
-use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result};
+use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result, Text};
 
 /// Asks that a board keep its volumes and its journal on a certain disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -64,7 +64,7 @@ pub enum UseDiskMode {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DiskUsed {
     /// A summary.
-    pub done: String,
+    pub done: Text,
     /// True if the board uses the disk as it was asked to.
     pub complete: bool,
     /// The board.
@@ -72,7 +72,7 @@ pub struct DiskUsed {
     /// The disk.
     pub disk: AttachedDisk,
     /// What is erased or given up.
-    pub destroys: Vec<String>,
+    pub destroys: Vec<Text>,
     /// How the board's restart interrupts guests.
     pub downtime: Vec<Downtime>,
 }
@@ -83,7 +83,7 @@ pub struct UseDiskPlan {
     /// What was asked for.
     pub request: UseDiskRequest,
     /// What will be done.
-    pub steps: Vec<String>,
+    pub steps: Vec<Text>,
     /// The answer of a dry run.
     pub report: DiskUsed,
 }
@@ -172,12 +172,12 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
     }
     if source == PoolSource::Copy {
         let used = Size(used_bytes(client, &view, id)?);
-        steps.push(format!(
+        steps.push(text!(
             "{name} copies its volumes and snapshots (about {used}) to {title}, while its guests run"
         ));
     }
     if !complete {
-        steps.push(format!(
+        steps.push(text!(
             "{name} is drained, restarts with {title}, and takes guests again"
         ));
         steps.extend(discard.then(|| {
@@ -185,13 +185,13 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
         }));
     }
     if adopts {
-        steps.push(format!(
+        steps.push(text!(
             "{name} adopts {}, which may be outdated: it lacks all writes since that disk was last in use",
             disk.contents
         ));
     }
     if source != PoolSource::Existing && (disk.name != CARD || disk.role == DiskUse::Own) {
-        destroys.push(format!(
+        destroys.push(text!(
             "everything on {title} is erased. It has {}",
             disk.contents
         ));
@@ -206,19 +206,19 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
         destroys.extend(sole_copies(&view, id).into_iter().map(|it| it + proviso));
     }
     let mut done = match complete {
-        true => format!("{name} uses {title} already"),
+        true => text!("{name} uses {title} already"),
         false => "nothing was changed".into(),
     };
     // This is no error, since it may be the repetition of a command that has succeeded.
     if disk.role == DiskUse::InUse && request.mode == UseDiskMode::Empty {
-        let kept = format!("{name} keeps its volumes: --empty does not erase the disk in use");
+        let kept = text!("{name} keeps its volumes: --empty does not erase the disk in use");
         match complete {
-            true => done += &format!(". {kept}"),
+            true => done += &text!(". {kept}"),
             false => steps.push(kept),
         }
     }
     if complete && view.state.board(id).is_some_and(|it| it.drained) {
-        done += &format!(". It is drained: `hearth undrain {name}` lets it take guests");
+        done += &text!(". It is drained: `hearth undrain {name}` lets it take guests");
     }
     let report = DiskUsed {
         done,
@@ -255,7 +255,7 @@ fn find<'a>(list: &'a AttachedDisks, wanted: &str) -> Result<&'a AttachedDisk> {
     let board = &list.board;
     Err(refusal(
         code,
-        format!("{board} has {problem} {wanted}: `hearth board disks {board}` lists their names"),
+        text!("{board} has {problem} {wanted}: `hearth board disks {board}` lists their names"),
     ))
 }
 
@@ -264,48 +264,48 @@ fn choose_source(
     request: &UseDiskRequest,
     list: &AttachedDisks,
     disk: &AttachedDisk,
-) -> Result<PoolSource, String> {
+) -> Result<PoolSource, Text> {
     let (board, title, contents) = (&request.board, disk.title(), &disk.contents);
     match (disk.role, request.mode) {
         (DiskUse::Unusable | DiskUse::Unknown, _) => {
-            Err(format!("{board} cannot use {title}: {contents}"))
+            Err(text!("{board} cannot use {title}: {contents}"))
         }
         _ if disk.name == CARD && request.discard.is_some() => {
             Err("discards can be chosen only for a USB disk".into())
         }
-        (DiskUse::Own, UseDiskMode::Empty) if !request.erase => Err(format!(
+        (DiskUse::Own, UseDiskMode::Empty) if !request.erase => Err(text!(
             "{title} may still have the volumes of {board}. Leave out --empty to restart the board with it, or add \
              --erase to destroy them"
         )),
         (DiskUse::Own, UseDiskMode::Empty) => Ok(PoolSource::Empty),
         (DiskUse::InUse | DiskUse::Own, _) => Ok(PoolSource::Existing),
-        _ if !list.disks.iter().any(|it| it.name == CARD) => Err(format!(
+        _ if !list.disks.iter().any(|it| it.name == CARD) => Err(text!(
             "{board} has no SD card on which to note a change of disk. If this is its own disk, switch the board off \
              and on. Otherwise write the disk with `hearth flash`, or copy the old one to it on a computer"
         )),
-        _ if !list.has_card() => Err(format!(
+        _ if !list.has_card() => Err(text!(
             "{board} has no working SD card, so it cannot change its disk. Start it with a new one from \
              `hearth flash`. If its volumes are on a USB disk, then run `hearth board use-disk {board} DISK --adopt`"
         )),
         (DiskUse::Pool, UseDiskMode::Adopt) => Ok(PoolSource::Existing),
-        (_, UseDiskMode::Adopt) => Err(format!(
+        (_, UseDiskMode::Adopt) => Err(text!(
             "there is no pool to adopt on {title}. It has {contents}"
         )),
-        (DiskUse::Pool, _) if !request.erase => Err(format!(
+        (DiskUse::Pool, _) if !request.erase => Err(text!(
             "{title} has {contents}. Add --adopt to use those volumes, or --erase to destroy them"
         )),
-        (DiskUse::Extents, _) if !request.erase => Err(format!(
+        (DiskUse::Extents, _) if !request.erase => Err(text!(
             "{title} has {contents}. Add --erase to destroy those volumes"
         )),
         (_, UseDiskMode::Empty) => Ok(PoolSource::Empty),
         (_, UseDiskMode::Move) => match list.needed_bytes {
-            None => Err(format!(
+            None => Err(text!(
                 "{board} has no working disk to copy. Attach its own again, or add --empty to start without volumes"
             )),
-            Some(_) if disk.name == CARD => Err(format!(
+            Some(_) if disk.name == CARD => Err(text!(
                 "a pool does not move back to an SD card. Give the volumes of {board} copies on other boards, and add --empty"
             )),
-            Some(needed) if needed > disk.bytes => Err(format!(
+            Some(needed) if needed > disk.bytes => Err(text!(
                 "{title} is smaller than the pool of {board}, and no pool shrinks: use a disk of at least {}",
                 Size(needed)
             )),
@@ -320,9 +320,9 @@ fn abandoned(
     view: &ClusterView,
     board: BoardId,
     list: &AttachedDisks,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     let name = &list.board;
-    let mut losses = vec![format!(
+    let mut losses = vec![text!(
         "{name} gives up the journal and the volumes of its present disk. Only what other boards have too is copied back"
     )];
     let report = report_of(client, view, board)?;
@@ -351,11 +351,11 @@ fn abandoned(
             .map(|it| ("template", &it.name, it.bytes, 0));
         for (kind, subject, bytes, snapshots) in volumes.chain(templates) {
             let snapshots = match snapshots {
-                0 => String::new(),
+                0 => Text::default(),
                 1 => " and its snapshot".into(),
-                count => format!(" and its {count} snapshots"),
+                count => text!(" and its {count} snapshots"),
             };
-            losses.push(format!(
+            losses.push(text!(
                 "{name} loses its present copy of {kind} {subject} ({}){snapshots}",
                 Size(bytes)
             ));
@@ -372,7 +372,7 @@ fn used_bytes(client: &mut Client, view: &ClusterView, board: BoardId) -> Result
 }
 
 /// The losses of guests whose volumes are current only on `board`. The cluster state knows them without the disk.
-fn sole_copies(view: &ClusterView, board: BoardId) -> Vec<String> {
+fn sole_copies(view: &ClusterView, board: BoardId) -> Vec<Text> {
     let mut losses = Vec::new();
     for (guest, ..) in view.state.guests() {
         let is_sole_replica = view.state.replicas(guest).is_some_and(|it| {
@@ -388,7 +388,7 @@ fn sole_copies(view: &ClusterView, board: BoardId) -> Vec<String> {
         });
         let name = view.guest_name(guest);
         losses.extend(
-            lost.map(|it| format!("{name} loses the only current copy of volume {}", it.name)),
+            lost.map(|it| text!("{name} loses the only current copy of volume {}", it.name)),
         );
     }
     losses

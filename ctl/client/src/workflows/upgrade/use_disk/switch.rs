@@ -15,7 +15,7 @@ use super::{DiskUsed, Survey};
 use crate::cluster::wait::{POLL_INTERVAL, wait_for, wait_until};
 use crate::operations::boards::diagnostics::facts;
 use crate::operations::boards::media::{AttachedDisk, ask, attached_disks, try_ask};
-use crate::{Client, Code, Result, WithCode as _};
+use crate::{Client, Code, Result, Text, WithCode as _};
 
 /// Enough for an election. A cluster that takes longer needs further boards, which is no failure of this change.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,8 +48,8 @@ impl Survey {
         }
         let rest = match end? {
             End::Stopped(done) if restarted.is_empty() => return Ok(DiskUsed { done, ..report }),
-            End::Stopped(why) => format!("; {why}"),
-            End::Done => String::new(),
+            End::Stopped(why) => text!("; {why}"),
+            End::Done => Text::default(),
         };
         let (name, title) = (&self.board.name, report.disk.title());
         if self.is_stranded {
@@ -62,7 +62,7 @@ impl Survey {
         let is_wanted =
             |it: &&AttachedDisk| (&it.name, &it.serial) == (&report.disk.name, &report.disk.serial);
         let Some(disk) = list.in_use().filter(is_wanted) else {
-            report.done = format!(
+            report.done = text!(
                 "{name} came back without using {title}: `hearth status` or `hearth board log {name} --previous` says why"
             );
             return Ok(report);
@@ -74,7 +74,7 @@ impl Survey {
             (true, false) => " and discard turned off",
             _ => "",
         };
-        let done = format!("{name} uses {title} now, with {size} for volumes{discard}{rest}");
+        let done = text!("{name} uses {title} now, with {size} for volumes{discard}{rest}");
         Ok(DiskUsed {
             done,
             complete: true,
@@ -83,8 +83,8 @@ impl Survey {
         })
     }
 
-    fn failure(&self, reason: &str) -> End {
-        End::Stopped(format!("{} keeps its disk: {reason}", self.board.name))
+    fn failure(&self, reason: impl Into<Text>) -> End {
+        End::Stopped(text!("{} keeps its disk: ", self.board.name) + reason)
     }
 
     /// Waits until the disk is erased and has a copy of the pool, as far as either is wanted.
@@ -101,7 +101,7 @@ impl Survey {
                 self.board.id(),
                 Request::Prepare { id, change },
             )? {
-                Reply::Failed { reason } => return Ok(self.failure(&reason)),
+                Reply::Failed { reason } => return Ok(self.failure(reason.as_str())),
                 Reply::Progress {
                     is_ready: true,
                     unreadable_sectors,
@@ -112,10 +112,10 @@ impl Survey {
                         let view = rollout.client.view()?;
                         if let Some(why) = lasting_quorum_loss(&view, self.board.id()) {
                             return Ok(
-                                self.failure(&format!("some sectors cannot be read, so {why}"))
+                                self.failure(&text!("some sectors cannot be read, so {why}"))
                             );
                         }
-                        rollout.client.note(format!(
+                        rollout.client.note(text!(
                             "{unreadable_sectors} of the sectors on the present disk cannot be read. Afterwards, \
                              `hearth volume check` finds the blocks that this has damaged"
                         ));
@@ -155,7 +155,7 @@ impl Survey {
                 }
                 Ok(Reply::Busy {}) => {}
                 Ok(Reply::Failed { reason }) if !has_restarted(rollout.client) => {
-                    return Ok(self.failure(&reason));
+                    return Ok(self.failure(reason.as_str()));
                 }
                 // A board may restart before its answer has left.
                 Ok(_) | Err(_) => break,
@@ -170,7 +170,7 @@ impl Survey {
             // Its cluster may need further boards before it has a leader.
             true => wait_for(rollout.client, Some(RESTART_TIMEOUT), &mut |client| {
                 Ok(Vec::from_iter(
-                    (!has_restarted(client)).then(|| format!("{name} is not back yet")),
+                    (!has_restarted(client)).then(|| text!("{name} is not back yet")),
                 ))
             }),
             false => rollout.wait_until_back(RESTART_TIMEOUT, name, |view| {

@@ -34,7 +34,7 @@ fn empty(list: &AttachedDisks, erase: bool) -> Result<PoolSource, String> {
         erase,
         discard: None,
     };
-    choose_source(&request, list, &list.disks[1])
+    choose_source(&request, list, &list.disks[1]).map_err(String::from)
 }
 
 #[test]

@@ -151,7 +151,7 @@ impl PoolRestore {
         let (guest, board, now) = (self.guest, self.board, self.query(client)?);
         // A rollback would leave out a volume that lacks the snapshot. From here on, all lose it at once or none does.
         if now.on(board).filter(|it| it.snapshot(id).is_some()).count() < self.volumes.len() {
-            return Err(Code::NoSpace.error(format!(
+            return Err(Code::NoSpace.error(text!(
                 "the restored data is no longer on {}, so {} is unchanged. A full pool deletes such data: see \
                  `hearth status`, and repeat the restore",
                 now.view.board_name(board),
@@ -165,7 +165,7 @@ impl PoolRestore {
         let keep = new_snapshot(client, keep_as)?;
         roll_back_copy(client, before, board, id, &keep).map_err(|error| {
             error.map_message(|why| {
-                format!(
+                text!(
                     "{why}. The volumes are rolled back only if `hearth guest snapshot {} --list` shows {keep_as}",
                     now.name
                 )
@@ -180,7 +180,7 @@ impl PoolRestore {
             discard_temporary(client, &guest)
         });
         if let Err(why) = tidied {
-            client.note(format!(
+            client.note(text!(
                 "{why}; snapshots called {RESTORE_PREFIX}-… may be left"
             ));
         }
