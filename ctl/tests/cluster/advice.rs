@@ -329,11 +329,11 @@ fn an_old_copy_of_a_kept_volume_that_a_guest_is_to_get_is_foreign() {
 fn an_old_copy_of_a_volume_that_passes_to_a_guest_is_never_taken_unasked() {
     let site = revive_old_copy(false);
     site.run("migrate db --to beta", 0);
-    let waits = site.run("guest restart db --force --timeout 5", 1);
-    assert!(
-        waits.contains("`hearth volume force db --board BOARD`"),
-        "{waits}"
-    );
+    site.run("guest stop db --force --wait", 0);
+    site.wait(|| {
+        let complaints = complaints(&site.status());
+        (!complaints.contains("`hearth volume force db --board BOARD`")).then_some(complaints)
+    });
     site.run("volume force db --board alpha", 0);
     site.wait(|| {
         let is_resynced = site

@@ -247,6 +247,8 @@ impl Display for Advice {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use serde_json::json;
 
     use crate::{Code, Error, Text};
@@ -312,6 +314,9 @@ mod tests {
         let answer = crate::text::json_with_advice(&done).unwrap();
         let expected = [advice!("hearth status"), advice!("hearth why {}", "web")];
         assert_eq!(answer["advice"], json!(expected));
+        let failed = BTreeMap::from([("web", Code::Failed.error(done.done))]);
+        let answer = crate::text::json_with_advice(&failed).unwrap();
+        assert_eq!(answer["advice"], json!(expected[..1]));
     }
 
     #[test]

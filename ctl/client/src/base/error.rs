@@ -97,7 +97,7 @@ pub struct Error {
 struct MessageKeys {
     /// What went wrong, and usually what to do about it.
     #[serde(default)]
-    trouble: String,
+    trouble: Text,
     /// The commands that `trouble` advises.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     advice: Vec<Advice>,
@@ -105,13 +105,13 @@ struct MessageKeys {
 
 impl MessageKeys {
     fn serialize<S: Serializer>(message: &Text, serializer: S) -> Result<S::Ok, S::Error> {
-        let (trouble, advice) = message.clone().into_parts();
+        let (trouble, advice) = (message.clone(), message.advice().to_vec());
         Serialize::serialize(&Self { trouble, advice }, serializer)
     }
 
     fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
         let Self { trouble, advice } = Deserialize::deserialize(deserializer)?;
-        Ok(Text::from_parts(trouble, advice))
+        Ok(Text::from_parts(trouble.into(), advice))
     }
 }
 
