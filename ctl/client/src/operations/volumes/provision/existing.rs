@@ -227,7 +227,6 @@ impl Survey<'_> {
             && copies.iter().all(|it| it.id == kept.id)
         {
             self.found.renewed.push((name.clone(), kept.id));
-            self.found.created_on.insert(name.to_string(), holders);
             return Ok(());
         }
         if copies
