@@ -5,7 +5,7 @@
 //! - [`source`]: the operator's text files, and mistakes in them.
 //! - [`units`] and [`size`]: parse and format sizes and durations. [`plural`]: formats counts.
 //! - [`private`]: creates files with secrets or guests' data. [`whole`]: guards existing files.
-//! - [`state`]: the tool's own state directory.
+//! - [`state`]: the tool's own state directory. [`shell`]: quotes the words of a command.
 //! - [`wire`]: datagram sockets.
 //!
 //! The default feature `cli` adds what only a command line needs: `interrupt` (Ctrl-C), `progress` (bars), `process`
@@ -19,6 +19,7 @@ pub mod private;
 pub mod process;
 pub mod progress;
 pub mod report;
+pub mod shell;
 pub mod size;
 pub mod source;
 pub mod state;

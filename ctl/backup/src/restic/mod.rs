@@ -23,6 +23,7 @@ use hearth_client::guest_files::fuse::WORKING_DIRECTORY;
 use hearth_client::in_cluster::require_remote;
 use hearth_client::{Code, Environment, Error, Progress, Result};
 use hearth_common::private;
+use hearth_common::shell::quoted;
 use hearth_pack::backup::RepositoryConfig;
 
 use self::errors::{diagnose, summarize, unwrap_fatal_error};
@@ -163,7 +164,6 @@ impl Restic {
 
     /// The start of a shell command for restic on this repository.
     pub fn command_line(&self) -> String {
-        let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
         let password = self.config.password_file.to_string_lossy();
         let variables = self.config.environment_file.as_ref();
         let variables =

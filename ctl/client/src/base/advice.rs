@@ -201,7 +201,7 @@ impl Advice {
 
     /// Adds the value of the `option` that came last, or else an operand.
     fn with_argument(mut self, option: Option<&str>, value: String) -> Self {
-        self = self.with_word(&quoted_for_shell(&value));
+        self = self.with_word(&hearth_common::shell::quoted(&value));
         match option.and_then(key_of) {
             Some(name) => _ = self.options.insert(name, Some(value)),
             None if self.subject.is_none() => self.subject = Some(value),
@@ -228,15 +228,6 @@ impl Advice {
 /// An option's name without its dashes. The `--` that ends the options has none.
 fn key_of(option: &str) -> Option<String> {
     Some(option.trim_start_matches('-').to_owned()).filter(|it| !it.is_empty())
-}
-
-/// A path may have spaces, and must stay one word when the command is pasted into a shell.
-fn quoted_for_shell(word: &str) -> String {
-    let is_plain = |it: char| it.is_alphanumeric() || "+,-./:=@_%".contains(it);
-    match word.chars().all(is_plain) {
-        true => word.into(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 impl Display for Advice {

@@ -306,12 +306,7 @@ pub(crate) fn duration_text(seconds: impl Into<u32>) -> String {
 
 /// Joins names as in "a, b and c", with `word` as the conjunction.
 pub fn listed(names: &[String], word: &str) -> String {
-    match names {
-        [others @ .., last] if !others.is_empty() => {
-            format!("{} {word} {last}", others.join(", "))
-        }
-        _ => names.concat(),
-    }
+    Text::listed(&Vec::from_iter(names.iter().map(Text::from)), word).to_string()
 }
 
 /// What keeps a guest from a board, or that nothing does. `board` and `guest` give the names of boards and guests.

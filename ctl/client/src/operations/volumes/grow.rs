@@ -1,5 +1,7 @@
 //! Makes a volume larger, and keeps its contents.
 
+use std::collections::BTreeMap;
+
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, VolumeId};
@@ -242,9 +244,9 @@ fn growable_on(
 
 /// A note for each guest's volume on `disk` that is smaller than it is to be.
 pub(crate) fn waiting_notes(view: &ClusterView, disk: &Disk) -> impl Iterator<Item = Text> {
-    disk.volumes.iter().filter_map(|copy| {
-        let volume = view.state.all_volumes().find(|it| it.id == copy.id)?;
-        let (bytes, board) = (u64::from(volume.size_mib) << 20, &disk.board);
+    let sizes = BTreeMap::from_iter(view.state.all_volumes().map(|it| (it.id.0, it.size_mib)));
+    disk.volumes.iter().filter_map(move |copy| {
+let (bytes, board) = (u64::from(*sizes.get(&copy.id.0)?) << 20, &disk.board);
         (copy.role == VolumeRole::Attached && copy.bytes < bytes).then(|| {
             text!(
                 "volume {} has yet to grow to {} on {board}, which takes free space there (`hearth volume list`)",

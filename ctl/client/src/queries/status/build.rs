@@ -76,10 +76,9 @@ impl ClusterStatus {
         for trouble in troubles(&status, view) {
             status.add_trouble(trouble);
         }
-        status.notes = notes(&status);
-        status.list_advice_of_notes();
-        status.notes.extend(unsteady_notes(view));
-        status.notes.extend(outage_note(view));
+        status.add_notes(notes(&status));
+        status.add_notes(unsteady_notes(view));
+        status.add_notes(outage_note(view));
         status
     }
 }

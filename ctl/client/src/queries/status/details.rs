@@ -193,7 +193,7 @@ impl StatusDetails {
             clock: self.clock,
             ..ClusterStatus::from_sources(&self.cluster, &sources)
         };
-        status.notes.extend(clock_note(&status, view));
+        status.add_notes(clock_note(&status, view));
         for (board, load) in &self.loads {
             status.add_load(&view.board_name(*board), load);
         }
@@ -231,8 +231,7 @@ impl StatusDetails {
             let claimed = self.agent_addresses.get(&row.name);
             row.agent_addresses = claimed.cloned().unwrap_or_default();
         }
-        status.notes.extend_from_slice(&self.notes);
-        status.list_advice_of_notes();
+        status.add_notes(self.notes.iter().cloned());
         status
     }
 }

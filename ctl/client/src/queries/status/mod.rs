@@ -47,8 +47,7 @@ pub fn query(client: &mut Client) -> Result<ClusterStatus> {
 /// No board answers.
 pub fn query_with_key_rotation(client: &mut Client) -> Result<ClusterStatus> {
     let mut status = query(client)?;
-    status.notes.extend(details::key_rotation_note(client)?);
-    status.list_advice_of_notes();
+    status.add_notes(details::key_rotation_note(client)?);
     Ok(status)
 }
 

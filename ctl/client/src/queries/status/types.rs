@@ -100,8 +100,9 @@ impl ClusterStatus {
         self.trouble_details.push(trouble.or_explained());
     }
 
-    /// Lists the advice of the notes, once all have been added.
-    pub(super) fn list_advice_of_notes(&mut self) {
+    /// Adds notes, and lists their advice.
+    pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = Text>) {
+        self.notes.extend(notes);
         Advice::merge(&mut self.advice, self.notes.iter().flat_map(Text::advice));
     }
 
