@@ -8,6 +8,7 @@ mod codec;
 mod conversion;
 mod drafts;
 mod failover_delay;
+mod gained_volumes;
 mod identity;
 mod images;
 mod initial_state;

@@ -203,20 +203,6 @@ fn a_pending_volume_stays_blank_for_a_board_that_takes_a_copy_over() {
 }
 
 #[test]
-fn a_change_that_adds_no_volume_needs_nothing_of_a_later_copy() {
-    let mut scene = Scene::with_pending_blank();
-    scene.redefine(GUEST, |it| it.volumes.truncate(1));
-    let (guest, expected, boards) = (GUEST, scene.guest().revision, both());
-    let provided = Operation::ProvideVolumes {
-        guest,
-        expected,
-        boards,
-    };
-    assert_eq!(scene.order(provided), DONE);
-    assert!(scene.0.provided_on(guest).is_some_and(|it| it.has(THIRD)));
-}
-
-#[test]
 fn only_the_owner_grows_the_volume_of_a_guest_that_has_one() {
     let mut scene = Scene::with_pending_blank();
     scene.redefine(GUEST, |it| it.volumes.truncate(1));

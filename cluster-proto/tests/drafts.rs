@@ -3,7 +3,6 @@
 use cluster_proto::ids::*;
 use cluster_proto::limits::{DRAFT_PART_BYTES, DRAFT_PARTS, GROUP_NAME_BYTES, STAGED_PARTS};
 use cluster_proto::manifest::MAX_GUEST_DISKS;
-use cluster_proto::placement::{Choice, choose};
 use cluster_proto::state::types::*;
 use proptest::prelude::*;
 use test_kit::{change_of, commit, create, volume};
@@ -180,14 +179,6 @@ fn a_change_that_is_based_on_an_earlier_revision_is_refused() {
         Operation::DiscardChange { guest, expected },
         Denied::Changed,
     );
-    scene.refuses(
-        Operation::ProvideVolumes {
-            guest,
-            expected,
-            boards: BoardSet(1),
-        },
-        Denied::Changed,
-    );
 
     let (expected, stale) = (scene.guest().revision, scene.enlargement());
     assert_eq!(
@@ -261,10 +252,9 @@ fn the_longest_drafts_fit_their_parts() {
     let mut guest = longest_guest(0, MAX_GUEST_DISKS);
     guest.first_copy = Some(SOURCE);
     assert!(guest.definition.is_valid() && longest_group().is_valid());
-    let mut change = change_of(&Scene::with_running_guest().0, GUEST, |it| {
+    let change = change_of(&Scene::with_running_guest().0, GUEST, |it| {
         *it = guest.definition.clone()
     });
-    change.provided_on = Some(BoardSet(1));
     let (group, spec, template) = (Some(GroupId(0)), longest_group(), guest.clone());
     for draft in [
         Draft::Create { guest },
@@ -317,53 +307,4 @@ proptest! {
         let part = DraftPart { draft: 1, number: 0, bytes };
         Scene::with_running_guest().refuses(Operation::Commit { part }, Denied::Invalid);
     }
-}
-
-#[test]
-fn a_guest_restarts_as_it_was_while_no_board_with_its_data_has_its_new_volume() {
-    let mut scene = Scene::without_guests();
-    scene.add("web");
-    scene.run_with_volume(VolumeKind::Replicated);
-    scene.in_sync(&[SOURCE]);
-    let former = scene.0.definition(GUEST).clone();
-    let mut change = change_of(&scene.0, GUEST, |it| {
-        it.volumes
-            .extend([volume("logs", VolumeKind::Replicated, 0)])
-    });
-    let (guest, boards) = (GUEST, BoardSet::of(SOURCE));
-    change.provided_on = Some(boards);
-    assert_eq!(scene.order(commit(&Draft::Change { change })), DONE);
-    let next = scene.0.pending(GUEST).unwrap().clone();
-    assert_eq!(next.volumes.len(), 2);
-    assert_eq!(
-        scene.order(Operation::LackVolumes {
-            guest,
-            board: SOURCE
-        }),
-        DONE
-    );
-
-    scene.end();
-    assert_eq!(choose(&scene.0, GUEST), Choice::Board(SOURCE));
-    scene.run(GUEST, SOURCE);
-    assert_eq!(scene.guest().phase, Phase::Running);
-    assert_eq!(
-        (scene.0.definition(GUEST), scene.0.pending(GUEST)),
-        (&former, Some(&next))
-    );
-
-    let expected = scene.guest().revision;
-    assert_eq!(
-        scene.order(Operation::ProvideVolumes {
-            guest,
-            expected,
-            boards
-        }),
-        DONE
-    );
-    scene.end();
-    assert_eq!(
-        (scene.0.definition(GUEST), scene.0.pending(GUEST)),
-        (&next, None)
-    );
 }

@@ -39,7 +39,7 @@ use crate::service::silent::SilentGuests;
 use crate::service::{SaveRefusal, StartError};
 use crate::state::ClusterState;
 use crate::state::readiness::Readiness;
-use crate::state::types::{Digest, Protection, Reason, ReplicaObstacle};
+use crate::state::types::{Digest, Protection, Reason, ReplicaObstacle, Volume};
 #[cfg(doc)]
 use crate::{agent::Agent, node::Local};
 
@@ -323,8 +323,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         Readiness::Ready
     }
 
-    /// True if this board's pool lacks a replicated volume that the guest's pending change adds.
-    fn lacks_gained_volume(&self, _: &ClusterState<B, G, D>, _: GuestId) -> bool {
+    /// True if this board's pool has no copy of a volume.
+    fn lacks_volume(&self, _: &Volume) -> bool {
         false
     }
 

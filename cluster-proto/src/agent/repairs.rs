@@ -320,14 +320,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// What this board has to say of a guest's copies.
     fn repair<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) -> Option<Operation> {
         let (state, board) = (self.node.cluster_state(), self.node.board());
-        let set = state.replicas(guest)?;
-        // This comes before the copy is made again, so that a blank disk is never in sync while it is on that record.
-        if state.provided_on(guest).is_some_and(|it| it.has(board))
+        // This comes before the copy is made again, so that a blank disk is never in sync while it counts as complete.
+        let mut gained = state.gained_volumes(guest);
+        if gained.any(|it| it.complete_on.boards().has(board) && host.lacks_volume(it))
             && self.node.lease().holds(self.now)
-            && host.lacks_gained_volume(state, guest)
         {
             return Some(Operation::LackVolumes { guest, board });
         }
+        let set = state.replicas(guest)?;
         // The cluster state of a board that is out may be old.
         if state.incomplete_copies(guest).has(board) && state.tenure(board).0 != 0 {
             let why = host

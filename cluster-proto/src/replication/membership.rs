@@ -219,7 +219,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // Whoever is to be let in counts as a member: from then on it may go on alone.
         let metadata = ReplicaMetadata {
             name: own.name,
-            generation: set.generation,
+            generation: self.least_generation(set),
             members: members | ready | admitting,
         };
         if metadata != self.metadata {
@@ -365,7 +365,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn newest_generation(&self, set: &Replicas) -> u32 {
         let words = self.streams().filter_map(|it| it.status.as_ref());
         let view = words.map(|it| it.mark.generation);
-        view.fold(set.generation.max(self.metadata.generation), u32::max)
+        view.fold(
+            self.least_generation(set).max(self.metadata.generation),
+            u32::max,
+        )
+    }
+
+    /// The generation of the set, or the higher one that the disks record for it while a volume joins it.
+    pub(super) fn least_generation(&self, set: &Replicas) -> u32 {
+        set.generation.max(self.setup.joining_generation)
     }
 
     /// Asks for a set of this board and `others`.

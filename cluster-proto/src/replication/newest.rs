@@ -91,7 +91,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 .fold(set.generation, u32::max);
             let chosen = ReplicaMetadata {
                 name: self.replica_name(),
-                generation: own.generation.max(outdone.saturating_add(1)),
+                generation: (own.generation.max(outdone.saturating_add(1)))
+                    .max(self.setup.joining_generation),
                 members: BoardSet::of(board),
             };
             if chosen != own {
@@ -179,6 +180,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     fn found(&mut self, set: &Replicas) {
         let metadata = ReplicaMetadata {
             name: self.replica_name(),
+            generation: self.metadata.generation.max(self.setup.joining_generation),
             ..self.metadata
         };
         match metadata == self.metadata {

@@ -148,8 +148,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             is_member && status.standing == FollowerHealth::Ready
         });
         // Then the cluster state itself has gone back in time.
-        let knows_more =
-            (stream.status.as_ref()).is_some_and(|it| it.mark.generation > set.generation);
+        let knows_more = (stream.status.as_ref())
+            .is_some_and(|it| it.mark.generation > self.least_generation(set));
         knows_more || is_usable && self.has_come_further(stream, board)
     }
 

@@ -155,6 +155,8 @@ record! {
         is_taken: bool,
         /// False while it is being made. If it is not taken either, its import was interrupted.
         is_ready: bool,
+        /// A resync has yet to finish with the volume.
+        awaits_resync: bool,
         /// The name of the replica that a volume belongs to; 0 if it is new, or its resync has not finished.
         replica: u32,
         /// Two copies of a volume with the same version hold the same bytes. It is 0 if unknown.

@@ -154,11 +154,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.end_keeping(*guest, *epoch, *is_outdated),
             Operation::ReplicateStopped { guest, to } => self.replicate_stopped(*guest, *to),
             Operation::LocalizeStopped { guest, board } => self.localize_stopped(*guest, *board),
-            Operation::ProvideVolumes {
-                guest,
-                expected,
-                boards,
-            } => self.record_provided(*guest, *expected, *boards),
             Operation::LackVolumes { guest, board } => self.record_missing(*guest, *board),
             Operation::RecordVolume { volume } => self.record_volume(volume),
             Operation::DeleteVolume { id, name, boards } => self.delete_volume(*id, name, *boards),

@@ -5,10 +5,11 @@
 
 use super::ClusterState;
 use super::definition::Definition;
-use super::guest::{PendingChange, Revision};
+use super::guest::Revision;
 use super::records::{Denied, Phase};
 use super::volumes::{VOLUME_MIB_MAX, Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
+use crate::values::devices::MAX_GUEST_DISKS;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The blank volumes of a guest's present and pending definitions.
@@ -20,8 +21,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The boards that have yet to confirm their copies of a blank volume.
     #[must_use]
     pub fn boards_creating(&self, volume: &Volume) -> BoardSet {
-        let guest = self.guest(volume.guest).filter(|_| volume.is_blank);
-        guest.map_or(BoardSet(0), |it| self.boards_of(volume) - it.created_on)
+        match volume.is_blank {
+            true => self.boards_of(volume) - volume.complete_on.boards(),
+            false => BoardSet(0),
+        }
     }
 
     /// Whether `board` may grow its copy of a volume now. While a guest has an owner, only that may change its volumes,
@@ -71,7 +74,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Result<u16, Denied> {
         self.guest_at(id, expected)?;
         self.board(board).ok_or(Denied::Unknown)?;
-        self.update(id, |it| it.created_on.set(board, true));
+        for at in 0..2 * MAX_GUEST_DISKS {
+            let volume = self.blank_volumes(id).nth(at);
+            if let Some((volume, complete)) = volume.map(|it| (it.id, it.complete_on.boards())) {
+                self.set_complete(volume, complete | BoardSet::of(board));
+            }
+        }
         Ok(id.0)
     }
 
@@ -94,15 +102,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// True if a guest could not start with its pending change, because a board has yet to create one of its volumes.
-    /// Those that join its replicated ones need only [one board](Self::pending_change).
-    pub(super) fn awaits_blank_volume(&self, id: GuestId) -> bool {
-        let pending = self.guest(id).and_then(|it| it.pending);
-        let starts_set = pending.is_some_and(|it| it.replicas.is_some());
-        let mut volumes = self.pending(id).into_iter().flat_map(Definition::stored);
-        volumes.any(|it| {
-            (starts_set || it.kind == VolumeKind::Local) && !self.boards_creating(it).is_empty()
-        })
+    /// True if a guest's board has yet to create a local volume of its pending change.
+    pub(super) fn awaits_blank_volume(&self, next: &Definition) -> bool {
+        let mut volumes = next.volumes_of_kind(VolumeKind::Local);
+        volumes.any(|it| !self.boards_creating(it).is_empty())
     }
 
     /// Records that something may write to a guest's present volumes.
@@ -121,37 +124,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// After a reform the state may be old, and a guest may have written to any volume since.
     pub(super) fn doubt_blanks(&mut self) {
-        for id in (0..).map(GuestId).take(self.guest_slots()) {
-            let change = self.pending_change(id);
-            self.update(id, |guest| guest.pending = change);
-        }
         self.volumes_mut().for_each(|it| it.is_blank = false);
-    }
-
-    /// A guest's pending change, with all that is known about the boards which have its further volumes. Tools record
-    /// the boards that they have uploaded to, and boards confirm the blank volumes.
-    pub(super) fn pending_change(&self, id: GuestId) -> Option<PendingChange> {
-        let guest = self.guest(id)?;
-        let mut change = guest.pending?;
-        if self.gained_volumes(id).next().is_none() {
-            // A change that only takes volumes away needs nothing of a board that gets a copy later.
-            change.provided_on = change.provided_on.map(|_| self.board_set());
-        } else if change.replicas.is_none() && self.gained_volumes(id).any(|it| it.is_blank) {
-            change.provided_on = match self.gained_volumes(id).all(|it| it.is_blank) {
-                true => Some(guest.created_on),
-                false => change.provided_on.map(|it| it & guest.created_on),
-            };
-        }
-        Some(change)
-    }
-
-    /// Changes a volume in all definitions that have it.
-    fn update_volume(&mut self, id: VolumeId, change: impl Fn(&mut Volume)) {
-        self.volumes_mut().filter(|it| it.id == id).for_each(change);
-    }
-
-    fn volumes_mut(&mut self) -> impl Iterator<Item = &mut Volume> {
-        let definitions = self.definitions.iter_mut().flatten();
-        definitions.flat_map(|it| &mut it.volumes)
     }
 }

@@ -179,6 +179,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Removes a guest with its definitions, and all that refers to it. Its volumes get this `fate`.
     #[inline(never)]
     pub(super) fn remove_guest(&mut self, id: GuestId, fate: VolumeFate) {
+        self.hand_over_volumes(id, None);
         self.detach_volumes(id, fate);
         self.forget_guest(id);
         self.tidy_detached();

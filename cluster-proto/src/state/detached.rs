@@ -76,10 +76,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .fold(BoardSet(0), |all, it| all | it.boards)
     }
 
-    /// Enters a volume that an operator has created or adopted, or replaces what is known of its copies.
+    /// Enters a volume that an operator has created or adopted, or replaces what is known of its copies. It may be one
+    /// that a guest gets at its next start.
     ///
     /// # Errors
-    /// `InUse` if a guest has it, `Invalid` for anything but a kept volume on known boards.
+    /// `InUse` if a guest has it now, `Invalid` for anything but a kept volume on known boards.
     pub(super) fn record_volume(&mut self, volume: &DetachedVolume) -> Result<u16, Denied> {
         let is_valid = volume.is_kept()
             && volume.id.is_valid()
@@ -90,7 +91,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::Invalid);
         }
         if self.all_volumes().any(|it| it.id == volume.id) {
-            return Err(Denied::InUse);
+            return (self.record_complete(volume.id, volume.current)).map(|()| NO_NUMBER);
         }
         self.detached
             .retain(|it| !(it.is_kept() && it.id == volume.id));
@@ -197,10 +198,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// The boards that are known to have all data of a volume in its guest's present or pending definition.
-    fn current_copies(&self, volume: &Volume, is_present: bool) -> BoardSet {
+    pub(super) fn current_copies(&self, volume: &Volume, is_present: bool) -> BoardSet {
         match (volume.kind, self.replicas(volume.guest)) {
             (VolumeKind::Local, _) => BoardSet::of(volume.board),
-            _ if !is_present => self.provided_on(volume.guest).unwrap_or_default(),
+            _ if !is_present => volume.complete_on.boards(),
             (_, Some(set)) if set.forced || !set.in_sync.is_empty() => self.with_data(volume.guest),
             _ => BoardSet(0),
         }

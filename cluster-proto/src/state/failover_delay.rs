@@ -11,7 +11,7 @@ use super::events::EventKind;
 use super::guest::PendingChange;
 use super::operation::Operation;
 use super::records::{Origin, Phase, Reason, Wanted};
-use crate::ids::{BoardId, Epoch, GuestId, GuestSet};
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, GuestSet};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True if a guest is paused on a fenced board, and will resume there if the board returns in time.
@@ -39,7 +39,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         &self,
         id: GuestId,
         board: BoardId,
-    ) -> Option<(PendingChange, &Definition)> {
+    ) -> Option<((PendingChange, BoardSet), &Definition)> {
         if self.guest(id)?.owner == board || !self.awaits_board(id) {
             return None;
         }
@@ -58,8 +58,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Like [`has_data_on`](Self::has_data_on), for [that definition](Self::definition_on).
     pub(crate) fn would_have_data_on(&self, id: GuestId, board: BoardId) -> bool {
         match self.change_on_leaving(id, board) {
-            Some((change, next)) => {
-                self.set_has_data_on(&self.inherited_set(id, next, change), board)
+            Some(((change, provided), next)) => {
+                let set = self.inherited_set(id, next, change.replicas, provided);
+                self.set_has_data_on(&set, board)
             }
             None => self.has_data_on(id, board),
         }

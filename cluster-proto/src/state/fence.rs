@@ -89,6 +89,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.clear_in_sync_sets();
         self.doubt_detached();
         self.doubt_blanks();
+        self.doubt_gained_volumes();
         self.finish_shutdowns();
         // A majority has restarted, so the power has been off.
         self.resume_cluster(keeper);

@@ -78,9 +78,6 @@ record! {
         definition: DefinitionSlot,
         /// Where its replicated volumes go; `None` if it has none, or keeps one that the guest has now.
         replicas: Option<ReplicaPlan>,
-        /// The boards that have the replicated volumes which it adds to the guest's set, apart from blank ones; `None`
-        /// if that is unknown.
-        provided_on: Option<BoardSet>,
     }
 }
 
@@ -171,8 +168,6 @@ record! {
         keeping: Keeping,
         /// The boards from which an operator has moved a copy away. What is left there may become a copy again.
         vacated: BoardSet,
-        /// The boards that have confirmed their copies of all its blank volumes.
-        created_on: BoardSet,
         /// Its latest backups and trial restores.
         backup: BackupRecord,
     }
@@ -213,7 +208,6 @@ impl Guest {
             replicas: Replicas::NONE,
             keeping: Keeping::NONE,
             vacated: BoardSet(0),
-            created_on: BoardSet(0),
             backup: BackupRecord::NONE,
         }
     }
@@ -226,8 +220,13 @@ impl Guest {
 
     /// The boards that have its replicas, or get some with its pending change.
     pub(super) fn replica_boards(&self) -> BoardSet {
-        let planned = self.pending.and_then(|it| it.replicas);
-        self.replicas.boards | planned.map_or(BoardSet(0), |it| it.boards)
+        self.replicas.boards | self.pending_plan().map_or(BoardSet(0), |it| it.boards)
+    }
+
+    /// The new set of replicas that it gets with its pending change.
+    #[must_use]
+    pub fn pending_plan(&self) -> Option<ReplicaPlan> {
+        self.pending?.replicas
     }
 
     /// Makes changes that are based on its present definition fail.

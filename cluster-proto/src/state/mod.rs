@@ -31,6 +31,7 @@ pub mod events;
 mod failover_delay;
 pub mod fault;
 mod fence;
+mod gained_volumes;
 mod grant;
 pub(crate) mod groups;
 mod guest;

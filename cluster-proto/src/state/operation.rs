@@ -415,16 +415,7 @@ tagged! {
             /// The board whose copy stays.
             board: BoardId,
         },
-        /// Records which boards have the replicated volumes that a pending change adds. Others get them by a resync.
-        63 => ProvideVolumes {
-            /// The guest.
-            guest: GuestId,
-            /// The revision that has the change.
-            expected: Revision,
-            /// The boards that have them.
-            boards: BoardSet,
-        },
-        /// A board on that record says that its disk lacks one of them.
+        /// A board says that its disk has lost a volume which a pending change adds.
         67 => LackVolumes {
             /// The guest.
             guest: GuestId,

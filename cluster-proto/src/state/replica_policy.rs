@@ -106,7 +106,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// The boards that have a tenure.
-    pub(super) fn joined_boards(&self) -> BoardSet {
+    #[must_use]
+    pub fn joined_boards(&self) -> BoardSet {
         let joined = self.boards().filter(|it| it.1.tenure.0 != 0);
         joined.map(|it| it.0).collect()
     }

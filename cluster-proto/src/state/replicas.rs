@@ -7,10 +7,9 @@ use super::ClusterState;
 use super::definition::Definition;
 use super::events::EventKind;
 use super::fault::Mutation;
-use super::guest::PendingChange;
 use super::records::{Denied, Phase, Reason};
 use super::replica_rules::{Declined, ReplicaRules};
-use super::volumes::{Volume, VolumeKind};
+use super::volumes::Volume;
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
 use crate::limits::{BOARD_REPLICAS, MIN_REPLICAS, REPLICAS};
 use crate::values::devices::MAX_GUEST_VOLUMES;
@@ -170,7 +169,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     pub(super) fn plan_of_volume(&self, id: GuestId, volume: &Volume) -> Option<ReplicaPlan> {
         let guest = self.guest(id)?;
-        let pending = guest.pending.and_then(|it| it.replicas);
+        let pending = guest.pending_plan();
         let pending = pending.filter(|_| self.replicated(id).all(|it| it.name != volume.name));
         Some(pending.unwrap_or(ReplicaPlan {
             boards: guest.replicas.boards,
@@ -346,8 +345,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// that is in has more than it. While the set is not known the board finds out for itself.
     #[must_use]
     pub fn has_data_on(&self, id: GuestId, board: BoardId) -> bool {
-        self.replicas(id)
-            .is_none_or(|it| self.set_has_data_on(it, board))
+        self.replicas(id).is_none_or(|it| {
+            let is_decided = it.forced || !it.in_sync.is_empty();
+            self.set_has_data_on(it, board) && (is_decided || self.has_joining_volumes(id, board))
+        })
     }
 
     pub(super) fn set_has_data_on(&self, replicas: &Replicas, board: BoardId) -> bool {
@@ -389,6 +390,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let before = known.members();
         let stays = |board| members.has(board);
+        if members == known.boards
+            && let Some(definition) = self.definition_mut(id)
+        {
+            // No board is let in before its disk has marked all volumes.
+            (definition.volumes.iter_mut()).for_each(|it| it.is_joining = false);
+        }
         self.update(id, |guest| {
             let set = &mut guest.replicas;
             (set.generation, set.forced) = (change.to, false);
@@ -398,6 +405,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         });
         for board in members.iter().filter(|it| !before.has(*it)) {
             self.record_event(EventKind::InStep, Reason::None, board, Some(id));
+            self.doubt_returned_copies(id, board);
         }
         for board in before.iter().filter(|it| !stays(*it)) {
             self.record_event(EventKind::OutOfStep, Reason::None, board, Some(id));
@@ -518,44 +526,5 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
             self.interrupt_keeping(id);
         }
-    }
-
-    /// What is agreed of a guest's replicas once `next` is its definition. With a volume of the same name they stay on
-    /// the boards where they are. With the same volumes, what is in sync stays so, too.
-    pub(super) fn inherited_set(
-        &self,
-        id: GuestId,
-        next: &Definition,
-        change: PendingChange,
-    ) -> Replicas {
-        let present = self.definition(id);
-        let is_kept = next.shares_volume(present, VolumeKind::Replicated);
-        let Some(mut set) = self.replicas(id).filter(|_| is_kept).cloned() else {
-            let mut set = change.replicas.map_or(Replicas::NONE, Replicas::planned);
-            let gains_copies = |local: &&Volume| {
-                next.replicated().any(|it| it.name == local.name) && set.boards.has(local.board)
-            };
-            if let Some(local) = present
-                .volumes_of_kind(VolumeKind::Local)
-                .find(gains_copies)
-            {
-                // A dropped copy may still carry the mark of an earlier set, which local writes have not outranked.
-                (set.first, set.forced) = (local.board, true);
-            }
-            return set;
-        };
-        let [old, new] = [present, next].map(|it| it.replicated().map(|volume| &volume.name));
-        if !old.eq(new) {
-            // Without a record the set becomes empty, and the disks decide which copy is the newest.
-            let provided_on = change.provided_on.unwrap_or_default();
-            set.in_sync.retain(|it| provided_on.has(it.board));
-            set.former = set.former & set.boards;
-            if !set.in_sync.is_empty() {
-                // The next owner or keeper reports the sizes of the new volumes.
-                set.sizes.clear();
-                set.generation = set.generation.saturating_add(1);
-            }
-        }
-        set
     }
 }

@@ -13,7 +13,8 @@ use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
 use super::timestamps::LogTimestamp;
 use crate::limits::{
-    ANSWERS, BOARDS, DNS_SERVERS, EVENTS, GROUPS, IMAGES, SERVICES, SITE_PLACEMENTS, STAGED_PARTS,
+    ANSWERS, BOARDS, DNS_SERVERS, EVENTS, GROUPS, IMAGES, REPLICAS, SERVICES, SITE_PLACEMENTS,
+    STAGED_PARTS,
 };
 use crate::values::devices::{MAX_DISKS, MAX_NIC_RULES, MAX_NICS, Serial};
 use crate::values::{CommandLine, Name};
@@ -24,7 +25,7 @@ const HEAD_BYTES: usize =
 /// A name with its length.
 const NAME_BYTES: usize = 2 + Name::MAX_BYTES;
 /// A guest's slot, with every list full and every option set.
-const GUEST_BYTES: usize = NAME_BYTES + 456;
+const GUEST_BYTES: usize = NAME_BYTES + 439;
 /// A definition without its lists: memory, vCPUs, images, command line, machine, two flags, timeout and board.
 const DEFINITION_HEAD_BYTES: usize =
     4 + 2 + 2 * size_of::<Digest>() + 2 + CommandLine::MAX_BYTES + size_of::<MachineOptions>() + 6;
@@ -35,9 +36,11 @@ const DEFINITION_BYTES: usize =
     3 * ITEM_HEAD + DEFINITION_HEAD_BYTES + 2 + MAX_NICS * NIC_BYTES + 2 + MAX_DISKS * NAME_BYTES;
 /// An event: its index, kind, reason, board, guest, name, epoch, service, size and cap.
 const EVENT_BYTES: usize = 8 + 1 + 1 + 2 + 3 + 2 + Name::MAX_BYTES + 8 + 3 + 2 + 2;
-/// A volume: its ID, name, guest, kind, board, size, `is_blank`, image, `read_only`, overlay, serial and options.
+/// A volume's first fields: its ID, name, guest, kind, board, size, `complete_on` and three flags.
+const VOLUME_HEAD_BYTES: usize = 8 + NAME_BYTES + 2 + 1 + 1 + 4 + REPLICAS + 3;
+/// A volume, which also has an image, `read_only`, an overlay, a serial number and options.
 const VOLUME_BYTES: usize =
-    8 + NAME_BYTES + 2 + 1 + 1 + 4 + 1 + size_of::<Digest>() + 1 + 5 + 2 + Serial::MAX_BYTES + 6;
+    VOLUME_HEAD_BYTES + size_of::<Digest>() + 1 + 5 + 2 + Serial::MAX_BYTES + 6;
 /// A detached volume's item: its ID, name, fate and two sets of boards. It takes the place of a guest's volume.
 const _: () = assert!(ITEM_HEAD + 8 + NAME_BYTES + 1 + 2 * 8 <= VOLUME_BYTES);
 /// An image: its digest, size and holders.

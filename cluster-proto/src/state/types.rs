@@ -44,4 +44,4 @@ pub use super::site_placements::{PlacementStage, SitePlacement, SitePlacements};
 pub use super::start_order::DependencyList;
 pub use super::updates::GuestChange;
 pub use super::volume_identity::CopyRole;
-pub use super::volumes::{Volume, VolumeKind, VolumeOptionList, VolumeOptions};
+pub use super::volumes::{CopyBoards, Volume, VolumeKind, VolumeOptionList, VolumeOptions};

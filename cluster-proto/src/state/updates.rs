@@ -5,11 +5,12 @@ use super::ClusterState;
 use super::definition::Definition;
 use super::detached::VolumeFate;
 use super::events::EventKind;
+use super::gained_volumes::Blanks;
 use super::guest::{Guest, GuestSettings, PendingChange, Revision};
 use super::records::{Denied, Name, Origin, Phase, Wanted};
 use super::replicas::ReplicaRequest;
-use super::volumes::{Volume, VolumeKind};
-use crate::ids::{BoardId, BoardSet, GuestId};
+use super::volumes::VolumeKind;
+use crate::ids::{BoardSet, GuestId};
 use crate::wire::codec::record;
 
 record! {
@@ -21,8 +22,6 @@ record! {
         expected: Revision,
         /// How its replicated volumes are kept, unless the guest has one of them already.
         replicas: ReplicaRequest,
-        /// See [`PendingChange::provided_on`].
-        provided_on: Option<BoardSet>,
         /// The new definition.
         definition: Definition,
     }
@@ -90,13 +89,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         let boards = replicas.map_or(guest.replicas.boards, |it| it.boards);
         self.identify_volumes((Some(id), &guest.name), &mut next, boards);
-        let provided_on = match self.gains_only_blanks(id, &next) {
-            true => Some(self.board_set()),
-            false => change.provided_on,
-        };
-        let provided_on = provided_on.filter(|_| keeps_set);
+        let provided = self.boards_with_gained(id, &next, Blanks::Everywhere);
+        // Like a new guest, one with unused replicas can wait for the volumes that they lack.
+        let is_unused =
+            replicas.is_some() || guest.replicas.generation == 0 && !guest.replicas.forced;
+        let can_wait = is_unused && !self.gains_known_data(id, &next);
         // A change that takes effect at once needs no slot of its own, so it is possible in a full cluster.
-        let is_at_once = self.is_unowned(id) && self.is_provided(id, provided_on);
+        let is_at_once = self.is_unowned(id)
+            && self.former_user(id, &next).is_none()
+            && (can_wait || self.has_complete_copy(id, &next, replicas, provided));
         let present = is_at_once.then(|| self.definition(id));
         let replaced = present.into_iter().chain(self.pending(id));
         let freed: usize = replaced.map(|it| it.volumes.len()).sum();
@@ -111,14 +112,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let pending = PendingChange {
             definition,
             replicas,
-            provided_on,
         };
         self.note_new_volumes(&next);
         self.record_operator_event(EventKind::Revised, None, Some(id));
         self.update(id, Guest::advance_revision);
-        self.update(id, |guest| guest.created_on = BoardSet(0));
         if is_at_once {
-            self.promote(id, &next, pending);
+            self.promote(id, &mut next, pending, provided);
         } else {
             self.detach_volumes(id, VolumeFate::Kept);
             self.store_definition(definition, id, &next);
@@ -126,12 +125,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.tidy_detached();
         }
         Ok(id.0)
-    }
-
-    /// True if `next` adds replicated volumes to a guest, and every board can create all of them.
-    fn gains_only_blanks(&self, id: GuestId, next: &Definition) -> bool {
-        let mut gained = self.gained_by(id, next).peekable();
-        gained.peek().is_some() && gained.all(|it| it.is_blank)
     }
 
     /// Drops a guest's pending change, if it has one.
@@ -151,101 +144,57 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Records which boards have the replicated volumes that a guest's pending change adds to its set.
-    ///
-    /// # Errors
-    /// `Changed` for another revision, or if the change is no longer pending; `Invalid` if it starts a new set.
-    pub(super) fn record_provided(
-        &mut self,
-        id: GuestId,
-        expected: Revision,
-        boards: BoardSet,
-    ) -> Result<u16, Denied> {
-        let mut pending = self
-            .guest_at(id, expected)?
-            .pending
-            .ok_or(Denied::Changed)?;
-        if pending.replicas.is_some() {
-            return Err(Denied::Invalid);
-        }
-        pending.provided_on = Some(boards);
-        self.update(id, |guest| guest.pending = Some(pending));
-        Ok(id.0)
-    }
-
-    /// Takes `board` off that record, because its disk lacks one of the volumes.
-    pub(super) fn record_missing(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
-        self.board(board).ok_or(Denied::Unknown)?;
-        let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
-        let boards = guest
-            .pending
-            .as_mut()
-            .and_then(|it| it.provided_on.as_mut());
-        boards.ok_or(Denied::Unknown)?.set(board, false);
-        guest.created_on.set(board, false);
-        Ok(id.0)
-    }
-
-    /// The boards that have the replicated volumes which a guest's pending change adds, if that is recorded.
-    #[must_use]
-    pub fn provided_on(&self, id: GuestId) -> Option<BoardSet> {
-        self.pending_change(id)?.provided_on
-    }
-
-    /// The replicated volumes that a guest's pending change adds.
-    pub fn gained_volumes(&self, id: GuestId) -> impl Iterator<Item = &Volume> {
-        let pending = self.pending(id).into_iter();
-        pending.flat_map(move |it| self.gained_by(id, it))
-    }
-
-    fn gained_by<'a>(
-        &'a self,
-        id: GuestId,
-        next: &'a Definition,
-    ) -> impl Iterator<Item = &'a Volume> {
-        let volumes = next.replicated();
-        volumes.filter(move |new| self.replicated(id).all(|it| it.id != new.id))
-    }
-
     fn is_unowned(&self, id: GuestId) -> bool {
         self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
     }
 
-    /// False if no board with a guest's data has the volumes that a change adds.
-    fn is_provided(&self, id: GuestId, provided_on: Option<BoardSet>) -> bool {
-        provided_on.is_none_or(|it| !(self.with_data(id) & it).is_empty())
+    /// A guest's pending change if it could start with that, and the boards that have all volumes which it adds.
+    /// Otherwise it starts with its former disks, and the change waits for a later start.
+    pub(super) fn ready_change(&self, id: GuestId) -> Option<(PendingChange, BoardSet)> {
+        let (change, next) = (self.guest(id)?.pending?, self.pending(id)?);
+        let provided = self.boards_with_gained(id, next, Blanks::Confirmed);
+        let is_ready = self.has_complete_copy(id, next, change.replicas, provided)
+            && !self.awaits_blank_volume(next)
+            && self.former_user(id, next).is_none();
+        is_ready.then_some((change, provided))
     }
 
-    /// A guest's pending change, if it could start with that. Otherwise it starts with its former disks, and the change
-    /// waits for a later start.
-    pub(super) fn ready_change(&self, id: GuestId) -> Option<PendingChange> {
-        let change = self.pending_change(id);
-        change.filter(|it| self.is_provided(id, it.provided_on) && !self.awaits_blank_volume(id))
+    /// True if a guest has a pending change that would not take effect if it ended now.
+    #[must_use]
+    pub fn is_change_blocked(&self, id: GuestId) -> bool {
+        self.pending(id).is_some() && self.ready_change(id).is_none()
     }
 
     /// Gives guests that have ended their pending definitions. This runs after each log entry.
     pub(super) fn promote_pending_changes(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
             if self.is_unowned(id)
-                && let Some(pending) = self.ready_change(id)
+                && let Some((pending, provided)) = self.ready_change(id)
             {
-                self.promote_stored(id, pending);
+                self.promote_stored(id, pending, provided);
             }
         }
     }
 
     // Not inlined, so that the definition is not on the stack for every log entry.
     #[inline(never)]
-    fn promote_stored(&mut self, id: GuestId, pending: PendingChange) {
-        if let Some(next) = &self.take_definition(pending.definition) {
+    fn promote_stored(&mut self, id: GuestId, pending: PendingChange, provided: BoardSet) {
+        if let Some(next) = &mut self.take_definition(pending.definition) {
             // A change that was checked against the former definition may be wrong for this one.
             self.update(id, Guest::advance_revision);
-            self.promote(id, next, pending);
+            self.promote(id, next, pending, provided);
         }
     }
 
-    /// Makes `next` a guest's definition, and frees the slot of `pending`.
-    fn promote(&mut self, id: GuestId, next: &Definition, pending: PendingChange) {
+    /// Makes `next` a guest's definition, and frees the slot of `pending`. The `provided` boards have all volumes that
+    /// it adds.
+    fn promote(
+        &mut self,
+        id: GuestId,
+        next: &mut Definition,
+        pending: PendingChange,
+        provided: BoardSet,
+    ) {
         let Some(guest) = self.guest(id) else {
             return;
         };
@@ -253,7 +202,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             guest.definition,
             guest.replicas.boards | guest.replicas.former,
         );
-        let replicas = self.inherited_set(id, next, pending);
+        let replicas = self.inherited_set(id, next, pending.replicas, provided);
+        self.mark_joining(id, next);
+        for volume in &mut next.volumes {
+            volume.is_upload = false;
+            self.update_volume(volume.id, |it| it.is_upload = false);
+        }
+        self.hand_over_volumes(id, Some(next));
         self.detach_volumes(id, VolumeFate::Kept);
         self.note_vacated(id, before, replicas.boards);
         self.take_definition(pending.definition);

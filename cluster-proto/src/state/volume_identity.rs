@@ -3,8 +3,8 @@
 
 use super::ClusterState;
 use super::definition::Definition;
-use super::detached::VolumeFate;
-use super::volumes::{Volume, VolumeKind};
+use super::detached::{DetachedVolume, VolumeFate};
+use super::volumes::{CopyBoards, Volume, VolumeKind};
 use crate::checksum::fnv1a;
 use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
 use crate::values::devices::MAX_GUEST_DISKS;
@@ -43,14 +43,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .find(|it| it.name == name && !(self.boards_of(it) & boards).is_empty())
     }
 
-    /// The ID of the attached or else the newest kept volume of this name that has a copy on one of `boards`.
+    /// The newest kept volume of this name that has a copy on one of `boards`.
+    #[must_use]
+    pub fn kept_on(&self, name: &str, boards: BoardSet) -> Option<&DetachedVolume> {
+        let mut kept = self.kept_volumes().rev();
+        kept.find(|it| it.name == name && !(it.boards & boards).is_empty())
+    }
+
+    /// The ID of the attached or else the kept volume of this name that has a copy on one of `boards`.
     #[must_use]
     pub fn volume_on(&self, name: &str, boards: BoardSet) -> Option<VolumeId> {
-        let mut kept = self.kept_volumes().rev();
-        self.attached_on(name, boards).map(|it| it.id).or_else(|| {
-            let found = kept.find(|it| it.name == name && !(it.boards & boards).is_empty());
-            found.map(|it| it.id)
-        })
+        let attached = self.attached_on(name, boards).map(|it| it.id);
+        attached.or_else(|| Some(self.kept_on(name, boards)?.id))
     }
 
     /// The ID of the dataset `name` of `board`, which is `marked` with that ID or with none.
@@ -110,6 +114,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         replica_boards: BoardSet,
     ) {
         for volume in &mut definition.volumes {
+            volume.complete_on = CopyBoards::NONE;
+            volume.is_joining = false;
+            // A new guest can write to its volumes at once.
+            volume.is_upload &= guest.is_some();
             let boards = match volume.kind {
                 VolumeKind::Ephemeral => {
                     volume.id = VolumeId::NONE;
@@ -126,12 +134,24 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             if let Some(known) = known {
                 volume.id = known.id;
                 (volume.size_mib, volume.is_blank) = (known.size_mib, known.is_blank);
+                volume.is_upload = known.is_upload;
+                // What was known when a guest got the volume is out of date.
+                let is_used = !known.is_blank && self.volumes().any(|it| it.id == known.id);
+                if !is_used || known.is_joining && Some(known.guest) == guest {
+                    volume.complete_on = known.complete_on;
+                }
                 continue;
             }
-            let kept = self.volume_on(&volume.name, boards);
-            volume.id = kept
+            match self
+                .kept_on(&volume.name, boards)
                 .filter(|_| !volume.is_blank)
-                .unwrap_or_else(|| self.new_volume_id(name, &volume.name));
+            {
+                Some(kept) => {
+                    volume.id = kept.id;
+                    volume.complete_on = CopyBoards::new(kept.current & boards);
+                }
+                None => volume.id = self.new_volume_id(name, &volume.name),
+            }
         }
     }
 

@@ -7,7 +7,8 @@ use heapless::{String, Vec};
 use super::ClusterState;
 use super::definition::Definition;
 use super::records::{Denied, Digest, NO_IMAGE, Name};
-use crate::ids::{BoardId, GuestId, GuestSet, VolumeId};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, VolumeId};
+use crate::limits::{BOARDS_MAX, REPLICAS};
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, Serial};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
@@ -47,6 +48,14 @@ record! {
         /// True while it holds only zeros or its template, so that boards create its copies. In a draft, that asks for
         /// a new volume.
         is_blank: bool,
+        /// True while it holds only what the tool has uploaded for a pending change, so that the tool may do that again.
+        is_upload: bool,
+        /// The boards that are known to have all of it, until its guest can write to it. The cluster state fills
+        /// this in.
+        complete_on: CopyBoards,
+        /// True if it was added to a set of replicas that has yet to mark all its copies. Their replica metadata may
+        /// be another guest's. The cluster state fills this in.
+        is_joining: bool,
         /// What an ephemeral one starts from; zeros for none.
         image: Digest,
         /// Whether the guest can only read it.
@@ -74,6 +83,9 @@ impl Volume {
             board,
             size_mib: 0,
             is_blank: false,
+            is_upload: false,
+            complete_on: CopyBoards::NONE,
+            is_joining: false,
             image: NO_IMAGE,
             read_only: false,
             overlay_mib: None,
@@ -102,6 +114,45 @@ impl Volume {
         self.size_mib <= VOLUME_MIB_MAX
             && self.options.is_valid()
             && (!self.is_blank || self.is_stored() && has_origin)
+    }
+}
+
+/// Some of the boards that have a volume's copies. A [`BoardSet`] in each volume would not fit the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct CopyBoards([u8; REPLICAS]);
+
+impl CopyBoards {
+    /// No board.
+    pub const NONE: Self = Self([u8::MAX; REPLICAS]);
+
+    /// As many of `boards` as a volume can have copies.
+    #[must_use]
+    pub fn new(boards: BoardSet) -> Self {
+        let mut slots = Self::NONE;
+        for (slot, board) in slots.0.iter_mut().zip(boards.iter()) {
+            *slot = board.0;
+        }
+        slots
+    }
+
+    /// The boards.
+    #[must_use]
+    pub fn boards(self) -> BoardSet {
+        let boards = self.0.into_iter().map(BoardId);
+        boards.filter(|it| it.at() < BOARDS_MAX).collect()
+    }
+}
+
+impl Wire for CopyBoards {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        self.0.put(to)
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let slots = Self(Wire::get(from)?);
+        (Self::new(slots.boards()) == slots)
+            .then_some(slots)
+            .ok_or(Malformed::Range)
     }
 }
 
@@ -226,6 +277,23 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             definition.set_volume_options(&pending);
         }
         Ok(id.0)
+    }
+
+    /// Changes a volume in all definitions that have it.
+    pub(super) fn update_volume(&mut self, id: VolumeId, change: impl Fn(&mut Volume)) {
+        self.volumes_mut().filter(|it| it.id == id).for_each(change);
+    }
+
+    /// Records which of its boards have all of a volume.
+    pub(super) fn set_complete(&mut self, id: VolumeId, complete: BoardSet) {
+        let volumes = self.all_volumes().filter(|it| it.id == id);
+        let boards = volumes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
+        self.update_volume(id, |it| it.complete_on = CopyBoards::new(complete & boards));
+    }
+
+    pub(super) fn volumes_mut(&mut self) -> impl Iterator<Item = &mut Volume> {
+        let definitions = self.definitions.iter_mut().flatten();
+        definitions.flat_map(|it| &mut it.volumes)
     }
 
     /// Notes that a definition with volumes has been entered. Boards' earlier reports say nothing about those.

@@ -227,7 +227,6 @@ fn lengthen(guest: &mut Guest) {
             first: board,
             rules: ReplicaRules::DEFAULT,
         }),
-        provided_on: Some(BoardSet(1)),
     });
     guest.after = (0..DEPENDENCIES as u8).collect();
     guest.limits = Some(CapLimits { least: 1, most: 2 });

@@ -326,21 +326,15 @@ fn an_old_copy_of_a_kept_volume_that_a_guest_is_to_get_is_foreign() {
 }
 
 #[test]
-fn an_old_copy_of_a_volume_that_passes_to_a_guest_is_never_taken_unasked() {
+fn an_old_copy_of_a_volume_that_passes_to_a_guest_is_resynced() {
     let site = revive_old_copy(false);
     site.run("migrate db --to beta", 0);
-    site.run("guest stop db --force --wait", 0);
-    site.wait(|| {
-        let complaints = complaints(&site.status());
-        (!complaints.contains("`hearth volume force db --board BOARD`")).then_some(complaints)
-    });
-    site.run("volume force db --board alpha", 0);
-    site.wait(|| {
-        let is_resynced = site
-            .0
-            .boards
-            .with(|it| it.read(BETA, "logs", 512).unwrap().starts_with(b"tuesday"));
-        (!is_resynced).then(|| "beta keeps its old copy".into())
+    site.run("guest restart db", 0);
+    site.ends_well();
+    site.boards(|it| {
+        for board in [ALPHA, BETA] {
+            assert!(it.read(board, "logs", 512).unwrap().starts_with(b"tuesday"));
+        }
     });
 }
 

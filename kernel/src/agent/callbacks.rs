@@ -36,7 +36,7 @@ use cluster_proto::service::seal::Seal;
 use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
 use cluster_proto::service::{SaveRefusal, StartError};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
+use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle, Volume};
 
 use super::addresses::nic_counts;
 use super::conversion::grow_pool;
@@ -278,8 +278,8 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host.volumes().readiness(cluster, guest)
     }
 
-    fn lacks_gained_volume(&self, cluster: &BoardClusterState, guest: GuestId) -> bool {
-        self.host.volumes().lacks_gained_volume(cluster, guest)
+    fn lacks_volume(&self, volume: &Volume) -> bool {
+        self.host.volumes().lacks_volume(volume)
     }
 
     fn provide_replica(

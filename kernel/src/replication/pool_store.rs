@@ -26,7 +26,7 @@ use cluster_proto::replication::{
     BLOCK, Board, Damage, NO_CHECKSUM, Operation, ReplicaMetadata, Tag, Verified,
 };
 use storage::requests::{BLOCK_SECTORS, Client, OnFailure, Requests, Sectors};
-use storage::{DatasetId, Error};
+use storage::{DatasetId, DatasetInfo, Error};
 
 use super::store::{
     ChangeError, DeliverRead, MAX_STORE_REQUESTS, Outcome, Store, StoreCompletion, StoreRequest,
@@ -107,6 +107,7 @@ pub struct PoolStore<A> {
     update_client: Client,
     general_client: Client,
     metadata: ReplicaMetadata,
+    joining_generation: u32,
     barriers: Barriers,
     durable_change: Option<DurableChange>,
     /// The deletion that has just ended, and whether it succeeded.
@@ -141,24 +142,36 @@ fn open_clients(queue: &mut Requests) -> Option<[Client; 2]> {
 
 impl<A: PoolAccess> PoolStore<A> {
     /// Opens the volumes with these names; `None` if one is missing or the queue has too many clients.
+    ///
+    /// A volume that [is joining](cluster_proto::state::types::Volume::is_joining) may carry the marks of another
+    /// guest's replicas. They say nothing about this one, and the next change of its metadata replaces them.
     #[cold]
-    pub fn open(mut access: A, names: &[&str]) -> Option<Self> {
+    pub fn open(mut access: A, names: &[&str], is_joining: &dyn Fn(&str) -> bool) -> Option<Self> {
         let (mut queue, _) = access.lock();
         let datasets = names
             .iter()
             .map(|name| queue.pool().find(name))
             .collect::<Option<Vec<_>>>()?;
-        let mut metadata = newest_metadata(
-            datasets
+        let mark_of = |it: &&DatasetInfo<'_>| pool_metadata(&it.metadata().replication);
+        let (joining, own): (Vec<_>, Vec<_>) = datasets
+            .iter()
+            .partition(|it| is_joining(&it.properties.name));
+        let foreign_marks = || joining.iter().filter_map(mark_of);
+        let joining_generation = foreign_marks().map(|it| it.generation).max().unwrap_or(0);
+        let gaps = foreign_marks()
+            .filter(ReplicaMetadata::is_incomplete)
+            .map(|_| ReplicaMetadata::INCOMPLETE);
+        let mut metadata = newest_metadata(own.iter().filter_map(mark_of).chain(gaps));
+        if own
+            .iter()
+            .any(|it| it.position > 0 && mark_of(it).is_none())
+            || joining
                 .iter()
-                .filter_map(|it| pool_metadata(&it.metadata().replication)),
-        );
-        if (datasets.iter())
-            .any(|it| it.position > 0 && pool_metadata(&it.metadata().replication).is_none())
+                .any(|it| it.position > 0 && mark_of(it).is_none_or(|mark| !mark.is_disposable()))
         {
             metadata = metadata.with_unreplicated_data();
         }
-        let barriers = Barriers::new(datasets.iter().map(catalog::barrier_record));
+        let barriers = Barriers::new(own.into_iter().map(catalog::barrier_record));
         let volumes: Vec<_> = datasets
             .iter()
             .map(|it| Volume {
@@ -174,6 +187,7 @@ impl<A: PoolAccess> PoolStore<A> {
             update_client,
             general_client,
             metadata,
+            joining_generation,
             barriers,
             durable_change: None,
             finished_prune: None,
@@ -280,6 +294,10 @@ impl<A: PoolAccess> Store for PoolStore<A> {
 
     fn metadata(&self) -> ReplicaMetadata {
         self.metadata
+    }
+
+    fn joining_generation(&self) -> u32 {
+        self.joining_generation
     }
 
     fn begin_role(&mut self, is_owner: bool) {

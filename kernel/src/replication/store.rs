@@ -75,6 +75,8 @@ pub trait Store: Board {
     fn sizes(&self) -> VolumeSizes;
     /// The replica's identity and generation, as last written.
     fn metadata(&self) -> ReplicaMetadata;
+    /// See [`Setup::joining_generation`](cluster_proto::replication::owner::Setup::joining_generation).
+    fn joining_generation(&self) -> u32;
 
     /// Tells the store which role uses it from now on.
     fn begin_role(&mut self, is_owner: bool);

@@ -181,13 +181,10 @@ impl<D: DiskDriver> Volumes<D> {
         })
     }
 
-    /// True if this board has a pool, and that lacks a volume which a guest's pending change adds.
-    pub fn lacks_gained_volume(&self, cluster: &BoardClusterState, guest: GuestId) -> bool {
+    /// True if this board has a pool, and that has no copy of a volume.
+    pub fn lacks_volume(&self, volume: &Volume) -> bool {
         let queue = self.context.get().and_then(|it| it.pool.lock());
-        queue.is_some_and(|queue| {
-            let mut gained = cluster.gained_volumes(guest);
-            gained.any(|it| reconcile::own_dataset(queue.pool(), it).is_none())
-        })
+        queue.is_some_and(|it| reconcile::own_dataset(it.pool(), volume).is_none())
     }
 
     /// Creates a replica of a guest's volumes, or checks that it could. `board` is this board.

@@ -319,6 +319,7 @@ fn own(steps: &[Step], key: &StreamKey) {
         board: BoardId(0),
         incarnation: LIFE,
         epoch: Epoch(2),
+        joining_generation: 0,
         mark: ReplicaMetadata {
             name: 1,
             generation: 1,

@@ -1,10 +1,10 @@
 //! The operations with which a test creates and changes guests.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, VolumeId};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Definition, Draft, GuestChange, GuestSettings, NewGuest, Operation, ReplicaRequest, Volume,
-    VolumeKind,
+    Definition, DetachedVolume, Draft, GuestChange, GuestSettings, NewGuest, Operation,
+    ReplicaRequest, Volume, VolumeFate, VolumeKind,
 };
 
 /// The operation that commits a draft which fits one log entry.
@@ -34,7 +34,6 @@ pub fn change_of<const B: usize, const G: usize, const D: usize>(
         guest,
         expected: state.guest(guest).expect("a known guest").revision,
         replicas: ReplicaRequest::DEFAULT,
-        provided_on: None,
         definition,
     }
 }
@@ -58,6 +57,20 @@ pub fn add_volume<const B: usize, const G: usize, const D: usize>(
     volume: Volume,
 ) -> Operation {
     redefine(state, guest, |it| it.volumes.extend([volume]))
+}
+
+/// The operation that enters a kept volume, which is complete on these boards.
+#[must_use]
+pub fn keep(name: &str, boards: &[BoardId]) -> Operation {
+    let boards = boards.iter().copied().collect();
+    let volume = DetachedVolume {
+        id: VolumeId::inherited("", name),
+        name: name.try_into().expect("a short name"),
+        fate: VolumeFate::Kept,
+        boards,
+        current: boards,
+    };
+    Operation::RecordVolume { volume }
 }
 
 /// The operation that changes a guest's settings, and keeps its name.

@@ -49,7 +49,7 @@ pub use board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 pub use cluster::Cluster;
 pub use compose::FakeCompose;
 pub use disk::{Disk, Pool, Snapshot, Volume};
-pub use drafts::{add_volume, change_of, commit, create, redefine, revise, volume};
+pub use drafts::{add_volume, change_of, commit, create, keep, redefine, revise, volume};
 pub use images::truncated_qcow2;
 pub use import::imported_id;
 pub use init::{CommandResult, FakeCommand, FakeContainer, FakeInit};

@@ -33,6 +33,7 @@ fn entry(kind: DatasetKind, name: &str, bytes: &[u8]) -> DatasetEntry {
         is_read_only: false,
         is_taken: false,
         is_ready: true,
+        awaits_resync: false,
         replica: 0,
         version: 0,
     }

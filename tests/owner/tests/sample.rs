@@ -7,7 +7,21 @@ use std::process::Command;
 /// 3 begins with a converted cluster. In 14 a guest is saved after a key rotation, while a board is off. In the next
 /// four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy beside a
 /// new one, or has old copies while its current one is away. In 7,120 a local volume gains copies beside a former one.
-const SEEDS: [u32; 11] = [3, 5, 6, 9, 14, 18, 1_005, 1_014, 5_008, 5_079, 7_120];
+/// In the last, a running guest gains a volume that another one has replicated.
+const SEEDS: [u32; 12] = [
+    3,
+    5,
+    6,
+    9,
+    14,
+    18,
+    1_005,
+    1_014,
+    5_008,
+    5_079,
+    7_120,
+    422_589_808,
+];
 
 #[test]
 fn fixed_histories_break_no_rule() {

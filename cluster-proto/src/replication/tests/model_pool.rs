@@ -293,6 +293,7 @@ impl Cluster {
             incarnation: Incarnation(boots),
             epoch: Epoch(boots),
             mark: metadata(&own),
+            joining_generation: 0,
             position: Position::UNKNOWN,
             name: OWN.name,
             has_failed: false,

@@ -10,8 +10,8 @@ use cluster_proto::limits::EVENTS;
 use cluster_proto::manifest::{ImageNumber, Mac, ManifestView};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Definition, DefinitionSlot, EventKind, Guest, GuestSettings, Nic, PendingChange, ReplicaPlan,
-    Replicas, Volume, VolumeKind,
+    CopyBoards, Definition, DefinitionSlot, EventKind, Guest, GuestSettings, Nic, PendingChange,
+    ReplicaPlan, Replicas, Volume, VolumeKind,
 };
 use cluster_proto::wire::codec::Malformed;
 
@@ -51,6 +51,9 @@ impl Pass {
                 state.follow_local_volumes(id, &mut next);
                 let keeps_set = next.shares_volume(&present, VolumeKind::Replicated);
                 let change = map_change(old, successor, &next, keeps_set)?;
+                for volume in next.volumes.iter_mut().filter(|_| keeps_set) {
+                    volume.complete_on = CopyBoards::new(old.additions[successor.at()].provided_on);
+                }
                 state.store_definition(change.definition, id, &next);
                 state.guest_mut(id).ok_or(Malformed::Range)?.pending = Some(change);
             }
@@ -125,11 +128,9 @@ fn map_change(
         first: set.first,
         rules: set.rules,
     };
-    let provided_on = old.additions[successor.at()].provided_on;
     Ok(PendingChange {
         definition: DefinitionSlot { at: successor.0 },
         replicas: (!keeps_set && next.replicated().next().is_some()).then_some(plan),
-        provided_on: Some(provided_on).filter(|it| keeps_set && !it.is_empty()),
     })
 }
 

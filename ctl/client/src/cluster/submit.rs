@@ -44,7 +44,6 @@ pub fn redefine(
         guest,
         expected: present.revision,
         replicas: ReplicaRequest::DEFAULT,
-        provided_on: None,
         definition,
     };
     commit(client, &Draft::Change { change }).map(drop)

@@ -12,7 +12,9 @@ use crate::operations::guests::lost_images::is_held;
 use crate::operations::guests::stopping;
 use crate::operations::load::{load_configuration, record_pins};
 use crate::operations::protection::obstacles;
-use crate::operations::volumes::provision::{Configured, Growth, Scope, create_missing, survey};
+use crate::operations::volumes::provision::{
+    Configured, Growth, Scope, create_missing, plan_volumes,
+};
 use crate::operations::{containers, lock, templates};
 use crate::queries::status::{ClusterStatus, GuestStatus};
 use crate::workflows::apply::{ApplyPlan, ApplyRequest, plan_sparing, upload_lost};
@@ -98,7 +100,7 @@ fn create_initial(client: &mut Client) -> Result<bool> {
             ));
         }
     }
-    let mut volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
+    let mut volumes = plan_volumes(client, &view, &configured, Scope::Listed, &[])?;
     let (path, containers) = (client.config().path.clone(), plan.containers());
     if !containers.is_empty() {
         volumes.add_templates(templates::lacking_for_groups(client, &view.state)?);

@@ -246,6 +246,7 @@ impl<S: Store> ReplicaGroup<S> {
                     incarnation,
                     epoch,
                     mark: metadata,
+                    joining_generation: self.store.joining_generation(),
                     position: self.position,
                     name: random_replica_id(host),
                     has_failed: self.has_disk_failed,

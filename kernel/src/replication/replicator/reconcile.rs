@@ -247,7 +247,13 @@ impl<D: DiskDriver> Replicator<D> {
         self.reserve_memory(1 << index, u64::from(guest.is_some()) << index)?;
         let disk = GroupDisk::new(parts, &self.rings, volumes.clone());
         let names: Vec<_> = volumes.iter().map(VolumeName::as_str).collect();
-        let store = PoolStore::open(disk, &names).ok_or(VolumeError::TooManyReplicas)?;
+        let is_joining = |name: &str| {
+            state
+                .replicated(id)
+                .any(|it| it.is_joining && it.name == name)
+        };
+        let store =
+            PoolStore::open(disk, &names, &is_joining).ok_or(VolumeError::TooManyReplicas)?;
         let mut replica = Box::new(Replica {
             group: ReplicaGroup::new(id, store, Fault::NONE),
             volumes: volumes.clone(),

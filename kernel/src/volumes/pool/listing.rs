@@ -85,12 +85,15 @@ impl PoolJobs {
             is_read_only: metadata.is_read_only,
             is_taken: is_new || self.is_filling(role, now),
             is_ready: !is_incomplete && !is_new,
+            awaits_resync: false,
             replica: 0,
             version: 0,
         };
         if let Role::Volume(_) = role {
             (entry.volume_id, entry.time) = (VolumeId(dataset.volume_id()), 0);
-            entry.replica = pool_metadata(&metadata.replication).map_or(0, |it| it.name);
+            let mark = pool_metadata(&metadata.replication);
+            entry.replica = mark.map_or(0, |it| it.name);
+            entry.awaits_resync = mark.is_some_and(|it| it.is_incomplete());
             entry.snapshot_bytes = self.figures.snapshot_bytes(pool, dataset);
             entry.version = pool_version(&dataset);
         } else if let Role::Part { .. } = role {

@@ -216,7 +216,7 @@ impl Node {
 
     /// Creates a new group on a disk.
     pub fn insert_disk(&mut self, disk: PoolDisk) {
-        let store = PoolStore::open(disk, &NAMES).expect("the volumes exist");
+        let store = PoolStore::open(disk, &NAMES, &|_| false).expect("the volumes exist");
         (self.group, self.reconciled) = (
             Some(Box::new(ReplicaGroup::new(GUEST, store, self.fault))),
             None,

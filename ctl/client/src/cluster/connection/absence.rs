@@ -110,6 +110,12 @@ impl ClusterView {
         self.state.tenure(board).0 != 0
     }
 
+    /// Those of `boards` that answer and are members, and so carry out what the cluster state asks of them.
+    pub(crate) fn working(&self, boards: BoardSet) -> BoardSet {
+        let joined = (boards & self.state.joined_boards()).iter();
+        joined.filter(|it| self.answers(*it)).collect()
+    }
+
     /// What turns failover on again for `board`.
     pub(crate) fn how_to_arm(&self, board: BoardId) -> Advice {
         match self.state.disarmed {

@@ -102,7 +102,6 @@ impl Policy<'_> {
             | Localize { guest }
             | ReplicateStopped { guest, .. }
             | LocalizeStopped { guest, .. }
-            | ProvideVolumes { guest, .. }
             | GrowVolume { guest, .. }
             | Revise { guest, .. }
             | SetManager { guest, .. }

@@ -29,7 +29,8 @@ pub(crate) use blocked::{restore_advice, why_waiting};
 pub use lookup::boards_of;
 pub(crate) use lookup::{board_names, holds_image, names_in, names_of};
 pub(crate) use stopped::{
-    awaits_keeper, degraded_while_stopped, lacking_pending_volumes, undecided, view_when_verified,
+    awaits_keeper, change_obstacle, degraded_while_stopped, lacking_pending_volumes, undecided,
+    view_when_verified,
 };
 pub(crate) use waiting::before_placement;
 

@@ -57,28 +57,55 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     view.leader.map(|_| undecided(view, id))
 }
 
-/// Names the boards that have a copy of a running guest, but lack a volume of its pending changes. The boards rebuild
-/// only the volumes that it has now.
+/// Describes a volume of a guest's pending changes that its boards lack, unless they get it by themselves.
 pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option<Text> {
-    let state = &view.state;
-    let lacking = state.in_sync(id) - state.provided_on(id)?;
-    if lacking.is_empty() {
+    let (state, name) = (&view.state, view.guest_name(id));
+    let (next, provided) = (state.pending(id)?, state.provided_on(id)?);
+    let creating =
+        (state.gained_volumes(id)).fold(BoardSet(0), |all, it| all | state.boards_creating(it));
+    let lacking = creating & state.in_sync(id) & state.joined_boards();
+    if !lacking.is_empty() {
+        return Some(text!(
+            "a volume of its pending changes is missing on {}, so it would start there without them. It is created as \
+             soon as that pool has the space and any template (`hearth volume list`)",
+            board_names(view, lacking)
+        ));
+    }
+    let boards = state.replica_plan(id, next)?.boards;
+    if !(provided & boards).is_empty() || state.former_user(id, next).is_some() {
         return None;
     }
-    let name = view.guest_name(id);
+    let away = boards - state.joined_boards();
     let remedy = match state.manager(id) {
-        _ if state.gained_volumes(id).all(|it| it.is_blank) => {
-            text!(
-                "It is created as soon as that pool has the space and any template (`hearth volume list`)"
-            )
-        }
-        Manager::File => text!("`hearth apply` creates it"),
+        _ if !away.is_empty() => text!(
+            "Bring {} back, or drop the changes with `hearth guest revert {name}`",
+            board_names(view, away)
+        ),
+        Manager::File => text!("Run `hearth apply`"),
         _ => text!("Drop the changes with `hearth guest revert {name}`, and make them again"),
     };
     Some(text!(
-        "a volume of its pending changes is missing on {}, so it would start there without them. {remedy}",
-        board_names(view, lacking)
+        "none of its boards is known to have the volumes of its pending changes, so it would start without them. {remedy}"
     ))
+}
+
+/// Why a guest's pending changes would not take effect if it restarted now.
+pub(crate) fn change_obstacle(view: &ClusterView, id: GuestId) -> Option<Text> {
+    let (state, name) = (&view.state, view.guest_name(id));
+    let next = state.pending(id).filter(|_| state.is_change_blocked(id))?;
+    Some(
+        match (
+            state.former_user(id, next),
+            lacking_pending_volumes(view, id),
+        ) {
+            (Some(other), _) => text!(
+                "{name} waits for a volume that guest {} still has",
+                view.guest_name(other)
+            ),
+            (_, Some(lack)) => text!("guest {name}: {lack}"),
+            _ => text!("{name} waits for a board that has both its data and its new volumes"),
+        },
+    )
 }
 
 /// Describes the local volumes of a guest that has run, if its board lacks one.
@@ -176,7 +203,12 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<Text> {
         Some(_) if !is_kept && (!is_unused || missing.is_empty()) => text!(
             "Until all boards run this release, only a running guest's copies are rebuilt: run {start}"
         ),
-        Some(_) if view.state.manager(id) == Manager::File && !missing.is_empty() => {
+        Some(holder)
+            if view.state.manager(id) == Manager::File
+                && !missing.is_empty()
+                && !has_run(&view.state, id)
+                && view.volume_report(holder).of(id) == Readiness::Unused =>
+        {
             text!("Run `hearth apply`")
         }
         // The first use of volumes needs every copy, unless an operator has chosen one.
@@ -197,30 +229,29 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<Text> {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::state::types::{Draft, Operation, VolumeKind};
+    use cluster_proto::state::types::{Operation, VolumeKind};
 
     use crate::operations::guests::trouble::guest_trouble;
     use crate::testing::{ALPHA, BETA, Scene, WEB};
 
     #[test]
-    fn a_board_that_lacks_a_pending_volume_is_a_trouble() {
+    fn a_pending_volume_is_a_trouble_once_no_board_has_it() {
         let mut scene = Scene::new();
         scene.replicate();
         scene.in_sync(&[ALPHA, BETA]);
         scene.pack([1; 3]);
+        scene.submit(test_kit::keep("more", &[ALPHA, BETA]));
         let more = test_kit::volume("more", VolumeKind::Replicated, ALPHA.0);
-        let mut change = test_kit::change_of(&scene.0.state, WEB, |it| it.volumes.extend([more]));
-        change.provided_on = Some([ALPHA, BETA].into_iter().collect());
-        scene.submit(test_kit::commit(&Draft::Change { change }));
-        assert_eq!(guest_trouble(&scene.0, WEB, scene.web()), None);
-
-        scene.submit(Operation::LackVolumes {
-            guest: WEB,
-            board: BETA,
-        });
-        assert_eq!(
-            guest_trouble(&scene.0, WEB, scene.web()).unwrap(),
-            "a volume of its pending changes is missing on beta, so it would start there without them. `hearth apply` creates it"
+        scene.submit(test_kit::add_volume(&scene.0.state, WEB, more));
+        let mut lose = |board| {
+            scene.submit(Operation::LackVolumes { guest: WEB, board });
+            guest_trouble(&scene.0, WEB, scene.web())
+        };
+        assert_eq!(lose(BETA), None);
+        assert!(
+            lose(ALPHA)
+                .unwrap()
+                .contains("so it would start without them. Run `hearth apply`")
         );
     }
 }

@@ -158,6 +158,7 @@ fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
         snapshot_bytes: entry.snapshot_bytes,
         estimated: false,
         snapshots: snapshots.collect(),
+        awaits_resync: entry.awaits_resync,
         replica: entry.replica,
         version: entry.version,
     }

@@ -1,17 +1,16 @@
 //! Tells the cluster state about the volumes that no guest has: those that the tool creates, adopts and deletes.
 
-use cluster_proto::ids::{BoardId, BoardSet, VolumeId};
+use cluster_proto::ids::{BoardSet, VolumeId};
 use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::{Denied, DetachedVolume, Operation, Outcome, VolumeFate};
 use storage::VolumeName;
 
-use super::disks::{Disk, disk_of, disks, no_disk, no_volume};
+use super::disks::{disk_of, disks, no_disk, no_volume};
 use super::inventory::VolumeRole;
 use super::task::{RELEASE_TIMEOUT, new_job_id, run_when_released, wire_name};
 use crate::cluster::submit::{accepted, submit};
 use crate::cluster::wait::{Waited, wait_until};
 use crate::operations::replicas::board_names;
-use crate::plan::executor::stale_plan;
 use crate::{Client, ClusterView, Code, Result, Text};
 
 /// The ID for a volume that the cluster does not know yet.
@@ -25,7 +24,8 @@ pub struct NewCopies {
     /// The ID that they are to be marked with.
     pub id: VolumeId,
     boards: BoardSet,
-    is_attached: bool,
+    /// A guest has the volume, or the cluster knows which of its copies that guest is to get.
+    is_settled: bool,
 }
 
 impl NewCopies {
@@ -57,7 +57,12 @@ impl NewCopies {
             name: name.clone(),
             id,
             boards,
-            is_attached: view.state.all_volumes().any(|it| it.id == id),
+            is_settled: view.state.volumes().any(|it| it.id == id)
+                || view.state.all_volumes().any(|it| {
+                    it.id == id
+                        && !it.is_upload
+                        && !(it.complete_on.boards() & view.state.boards_of(it)).is_empty()
+                }),
         })
     }
 
@@ -69,7 +74,7 @@ impl NewCopies {
         view: &ClusterView,
         is_filled: bool,
     ) -> Result<()> {
-        if self.is_attached {
+        if self.is_settled {
             return Ok(());
         }
         let known = view.state.kept_volumes().find(|it| it.id == self.id);
@@ -86,7 +91,7 @@ impl NewCopies {
     }
 }
 
-/// Records the copies of a kept volume, and those of them that have all its data. It does nothing once a guest has it.
+/// Records the copies of a kept volume, and those of them that have all its data. It does nothing once a guest uses it.
 pub fn record(
     client: &mut Client,
     (name, id): (&VolumeName, VolumeId),
@@ -114,8 +119,33 @@ pub fn record(
 /// A board does not answer, or lacks the dataset.
 pub fn adopt(client: &mut Client, name: &VolumeName, boards: BoardSet) -> Result<()> {
     let view = client.view()?;
-    let known = view.state.volume_on(name.as_str(), boards);
-    mark_and_record(client, &view, (name, known), boards, true)
+    let disks = disks(client, &view, &Vec::from_iter(boards.iter()))?;
+    let copy_on = |board| {
+        let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
+        Ok((board, disk.any_volume(name).ok_or_else(|| no_volume(name))?))
+    };
+    let copies = boards.iter().map(copy_on).collect::<Result<Vec<_>>>()?;
+    // A foreign volume keeps its ID, so that its copies on other boards are known for what they are.
+    let foreign = copies.iter().find(|it| it.1.role == VolumeRole::Foreign);
+    let foreign = foreign.map(|it| it.1.id).filter(|it| it.is_valid());
+    let id = view.state.volume_on(name.as_str(), boards).or(foreign);
+    let kept = view.state.kept_volumes().find(|it| Some(it.id) == id);
+    let attached = view.state.all_volumes().find(|it| Some(it.id) == id);
+    let complete = kept
+        .map(|it| it.current)
+        .or(attached.map(|it| it.complete_on.boards()));
+    let claim = Claim {
+        name: name.clone(),
+        id,
+        unmarked: copies
+            .iter()
+            .filter(|it| Some(it.1.id) != id)
+            .map(|it| it.0)
+            .collect(),
+        boards: boards | kept.map(|it| it.boards).unwrap_or_default(),
+        complete: complete.unwrap_or_default(),
+    };
+    claim.run(client)
 }
 
 /// Makes the datasets `name` of `boards` the copies of a new volume, whatever they have been.
@@ -123,74 +153,55 @@ pub fn adopt(client: &mut Client, name: &VolumeName, boards: BoardSet) -> Result
 /// # Errors
 /// As [`adopt`].
 pub fn adopt_as_new(client: &mut Client, name: &VolumeName, boards: BoardSet) -> Result<()> {
-    let view = client.view()?;
-    mark_and_record(client, &view, (name, None), boards, false)
-}
-
-/// Gives a kept volume a new ID, on all boards that answer. A copy that comes back with the old one is foreign.
-///
-/// # Errors
-/// A board stops answering. The copies that were marked until then are kept under the new ID.
-pub fn renew_id(client: &mut Client, name: &VolumeName, old: VolumeId) -> Result<()> {
-    let view = client.view()?;
-    let kept = view.state.kept_volumes().find(|it| it.id == old);
-    let kept = kept.ok_or_else(|| stale_plan(text!("the volume {name} is no longer kept")))?;
-    let (id, disks) = (new_volume_id()?, disks(client, &view, &[])?);
-    let has_copy = |disk: &Disk| disk.any_volume(name).is_some_and(|it| it.id == old);
-    let mut marked = BoardSet(0);
-    // A copy is foreign between its mark and the record.
-    let result = client.uncancellable(|client| {
-        let mut holders = disks.iter().filter(|it| has_copy(&it.1));
-        holders.try_for_each(|&(board, _)| {
-            run_when_released(client, &view, board, &marking(name, id))?;
-            marked.set(board, true);
-            Ok(())
-        })
-    });
-    record(
-        client,
-        (name, id),
-        kept.boards & marked,
-        kept.current & marked,
-    )
-    .and(result)
-}
-
-fn marking(name: &VolumeName, volume_id: VolumeId) -> JobTask {
-    JobTask::Mark {
-        name: wire_name(name),
-        volume_id,
-        replaces: true,
-    }
-}
-
-fn mark_and_record(
-    client: &mut Client,
-    view: &ClusterView,
-    (name, id): (&VolumeName, Option<VolumeId>),
-    boards: BoardSet,
-    may_keep_id: bool,
-) -> Result<()> {
-    let disks = disks(client, view, &Vec::from_iter(boards.iter()))?;
-    let copy_on = |board| {
-        let disk = disk_of(&disks, board).ok_or_else(|| no_disk(view, board))?;
-        Ok((board, disk.any_volume(name).ok_or_else(|| no_volume(name))?))
+    let claim = Claim {
+        name: name.clone(),
+        id: None,
+        unmarked: boards,
+        boards,
+        complete: BoardSet(0),
     };
-    let copies = boards.iter().map(copy_on).collect::<Result<Vec<_>>>()?;
-    // A foreign volume keeps its ID, so that its copies on other boards are known for what they are.
-    let mut foreign = copies.iter().map(|it| it.1);
-    let foreign = foreign.find(|it| may_keep_id && it.role == VolumeRole::Foreign);
-    let id = id.or(foreign.map(|it| it.id).filter(|it| it.is_valid()));
-    let id = id.map_or_else(new_volume_id, Ok)?;
-    for (board, _) in copies.iter().filter(|it| it.1.id != id) {
-        run_when_released(client, view, *board, &marking(name, id))?;
+    claim.run(client)
+}
+
+/// Datasets that the cluster is to know as the copies of one volume.
+pub(crate) struct Claim {
+    pub name: VolumeName,
+    /// The volume, unless it gets a new ID. A copy that comes back with the old one is then foreign.
+    pub id: Option<VolumeId>,
+    /// The boards whose datasets have yet to get that ID.
+    pub unmarked: BoardSet,
+    /// All boards that have a copy.
+    pub boards: BoardSet,
+    /// Those that have all its data; none if that is unknown.
+    pub complete: BoardSet,
+}
+
+impl Claim {
+    /// Marks the datasets and records them.
+    ///
+    /// # Errors
+    /// A board stops answering. The copies that were marked until then are recorded.
+    pub fn run(&self, client: &mut Client) -> Result<()> {
+        let (view, volume_id) = (client.view()?, self.id.map_or_else(new_volume_id, Ok)?);
+        let task = JobTask::Mark {
+            name: wire_name(&self.name),
+            volume_id,
+            replaces: true,
+        };
+        // A copy is foreign between its mark and the record. If only an outdated one were marked, it would pass for
+        // the volume.
+        let mut left = self.unmarked;
+        let mut order = (left & self.complete)
+            .iter()
+            .chain((left - self.complete).iter());
+        let marked = client.uncancellable(|client| {
+            order.try_for_each(|board| {
+                run_when_released(client, &view, board, &task).map(|()| left.set(board, false))
+            })
+        });
+        let (boards, complete) = (self.boards - left, self.complete - left);
+        record(client, (&self.name, volume_id), boards | complete, complete).and(marked)
     }
-    let known = view.state.kept_volumes().find(|it| it.id == id);
-    let (known, current) = known.map(|it| (it.boards, it.current)).unwrap_or_default();
-    if known.covers(boards) || view.state.all_volumes().any(|it| it.id == id) {
-        return Ok(());
-    }
-    record(client, (name, id), known | boards, current)
 }
 
 /// Orders `boards` to delete their copies of a kept volume, and waits for those that answer. The others delete theirs
@@ -241,7 +252,5 @@ fn await_deletion(client: &mut Client, name: &str, boards: BoardSet) -> Result<W
 
 /// Those of `boards` that have to delete a volume of that name, and can.
 fn deleting_now(view: &ClusterView, name: &str, boards: BoardSet) -> BoardSet {
-    let can_delete = |board: &BoardId| view.answers(*board) && view.is_member(*board);
-    let ordered = view.state.boards_deleting(name) & boards & view.state.disks.pools;
-    ordered.iter().filter(can_delete).collect()
+    view.working(view.state.boards_deleting(name) & boards & view.state.disks.pools)
 }

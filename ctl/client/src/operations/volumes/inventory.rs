@@ -91,6 +91,9 @@ pub struct VolumeInfo {
     /// True if a guest expects another volume under its name on this disk.
     #[serde(skip)]
     pub is_namesake: bool,
+    /// True if a resync has yet to finish with it, so that it holds no state that a guest ever had.
+    #[serde(skip)]
+    pub awaits_resync: bool,
     /// The name of the replica that it is part of; 0 if it is new or its resync is incomplete.
     #[serde(skip)]
     pub replica: u32,

@@ -4,8 +4,8 @@ use cluster_proto::ids::{BoardId, GuestId, GuestSet, VolumeId};
 use cluster_proto::manifest::MAX_NICS;
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{
-    Definition, Guest, GuestSettings, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL,
-    Volume, VolumeKind, VolumeOptionList, VolumeOptions,
+    CopyBoards, Definition, Guest, GuestSettings, NO_IMAGE, ReplicaRules, SEED_SERIAL,
+    VARIABLES_SERIAL, Volume, VolumeKind, VolumeOptionList, VolumeOptions,
 };
 use hearth_pack::container::{DATA_SERIAL, IMAGE_SERIAL};
 use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
@@ -245,6 +245,9 @@ impl<'a> Machine<'a> {
             // These change without a restart.
             size_mib: if it.is_stored() { 0 } else { it.size_mib },
             is_blank: false,
+            is_upload: false,
+            complete_on: CopyBoards::NONE,
+            is_joining: false,
             options: VolumeOptions::default(),
             ..it.clone()
         };

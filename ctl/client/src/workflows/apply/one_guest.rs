@@ -20,7 +20,7 @@ use super::types::{ApplyRequest, PlannedChange};
 use crate::cluster::submit::rehearse;
 use crate::operations::replicas::{board_names, names_in, names_of};
 use crate::operations::volumes::disks::is_to_run;
-use crate::operations::volumes::provision::{Provision, Scope, create_missing, survey};
+use crate::operations::volumes::provision::{Provision, Scope, create_missing, plan_volumes};
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::{refusal, refuse_if_cancelled};
 use crate::workflows::create::begun::BegunVolumes;
@@ -53,7 +53,7 @@ impl GuestChanges {
         let configured = configured(&view, &plan, &wanted, MANAGER);
         let volumes = match configured.is_empty() {
             true => Provision::default(),
-            false => survey(client, &view, &configured, Scope::Listed, &[])?,
+            false => plan_volumes(client, &view, &configured, Scope::Listed, &[])?,
         };
         if let Some(loss) = volumes.losses.first() {
             let why =
@@ -63,7 +63,7 @@ impl GuestChanges {
         if !volumes.absent.is_empty() && !volumes.notes.is_empty() {
             return Err(refusal(Code::NotFound, Text::join(&volumes.notes, "; ")));
         }
-        let mut changes = rehearsed(&view, &plan, &wanted, changes, true)?;
+        let mut changes = rehearsed(&view, &plan, &wanted, changes, &[], true)?;
         check_capacity(&view, &wanted, &changes, &volumes.placements, true)?;
         check_data(&view, &wanted, &changes)?;
         check_volumes(&view, &changes, &volumes.absent)?;
@@ -102,7 +102,7 @@ impl GuestChanges {
                 )
         });
         let volumes = further_volumes(client, view, &plan, &wanted, guest)?;
-        let changes = rehearsed(view, &plan, &wanted, changes, restart)?;
+        let changes = rehearsed(view, &plan, &wanted, changes, &[], restart)?;
         check_capacity(view, &wanted, &changes, &volumes.placements, restart)?;
         check_data(view, &wanted, &changes)?;
         if !restart {
@@ -261,13 +261,13 @@ fn further_volumes(
     let is_new =
         |name: &str| !is_present(name) && !pending.iter().flatten().any(|it| it.as_str() == name);
     let mut configured = configured(view, plan, wanted, state.manager(guest));
-    // The present volumes tell the survey that the guest has something to boot.
+    // The present volumes tell the planner that the guest has something to boot.
     configured.retain(|it| is_present(it.name()) || is_new(it.name()));
     let may_grow = configured.iter().any(|it| it.is_sized_container_data());
     if !may_grow && !configured.iter().any(|it| is_new(it.name())) {
-        return Ok(Provision::unchanged(state));
+        return Ok(Provision::default());
     }
-    let mut found = survey(client, view, &configured, Scope::Listed, &[])?;
+    let mut found = plan_volumes(client, view, &configured, Scope::Listed, &[])?;
     if let Some(loss) = found.losses.first() {
         let why = text!(
             "the guest's copies are changing ({loss}): try again when `hearth status` says that all is well"

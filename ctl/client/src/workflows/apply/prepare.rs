@@ -31,8 +31,8 @@ use crate::operations::lock;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
-    Compared, Configured, Provision, Scope, UnboundGuests, create_missing, refuse_unused_pools,
-    survey,
+    Compared, Configured, Provision, Scope, UnboundGuests, create_missing, plan_volumes,
+    refuse_unused_pools,
 };
 use crate::operations::volumes::reclaimable::left_on;
 use crate::operations::volumes::template_copy;
@@ -114,7 +114,7 @@ impl<'a> Prepared<'a> {
             None => {
                 let mut configured = configured(&view, &plan, &wanted, Manager::File);
                 unbound.release(&mut configured);
-                survey(client, &view, &configured, Scope::AllBut(staying), compared)?
+                plan_volumes(client, &view, &configured, Scope::AllBut(staying), compared)?
             }
         };
         if !request.restart {
@@ -129,7 +129,14 @@ impl<'a> Prepared<'a> {
             } else {
                 volumes.notes.extend(report::other_settings(&view, &plan));
             }
-            changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
+            changes = rehearsed(
+                &view,
+                &plan,
+                &wanted,
+                changes,
+                &volumes.handovers,
+                request.restart,
+            )?;
             changes.splice(..0, images::lost(client, &view.state, &plan));
             volumes.add_templates(templates::lacking_for_groups(client, &wanted)?);
             for (_, group) in wanted.groups() {
@@ -296,7 +303,7 @@ impl<'a> Prepared<'a> {
             .iter()
             .any(|it| matches!(it.step, Step::SetRules { .. }))
         {
-            self.create_further_copies(executor.client)?;
+            self.start_further_copies(executor.client)?;
         }
         containers::cleanup::remove_unused(executor.client, &self.view.state);
         let healthy = match request.wait {
@@ -346,13 +353,11 @@ impl<'a> Prepared<'a> {
         self.changes.extract_if(.., waits).collect()
     }
 
-    /// The cluster chooses the board for a further copy of volumes that were never used. Their guest waits for it.
-    fn create_further_copies(&self, client: &mut Client) -> Result<()> {
+    /// The cluster chooses the board for a further copy of volumes that were never used. Their guest would wait for it.
+    fn start_further_copies(&self, client: &mut Client) -> Result<()> {
         let view = client.view()?;
         let configured = configured(&view, &self.plan, &self.wanted, Manager::File);
-        let mut missing = survey(client, &view, &configured, Scope::Listed, &[])?.new;
-        missing.retain(|it| it.is_further_copy());
-        create_missing(client, missing)
+        plan_volumes(client, &view, &configured, Scope::Listed, &[])?.force_first_copies(client)
     }
 
     /// Describes the cluster once all changes are made.

@@ -15,6 +15,7 @@ use super::step::{Change, Step, not_configured};
 use super::{groups, services};
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::{rehearse, rehearse_draft};
+use crate::operations::volumes::provision::Handover;
 use crate::plan::executor::refusal;
 use crate::workflows::create::entry::{GuestEntry, check_addresses, check_name, rehearse_guest};
 use crate::{ClusterView, Code, Error, Result, WithCode as _};
@@ -25,12 +26,15 @@ pub fn rehearsed(
     plan: &pack::Plan,
     wanted: &FullClusterState,
     found: Vec<Change>,
+    handovers: &[Handover],
     restart: bool,
 ) -> Result<Vec<Change>> {
     let rehearsal = Rehearsal {
         state: view.state.clone(),
         plan,
         wanted,
+        handovers,
+
         restart,
     };
     rehearsal.schedule(found)
@@ -43,6 +47,7 @@ struct Rehearsal<'a> {
     plan: &'a pack::Plan,
     /// The state with which a cluster of that plan begins.
     wanted: &'a FullClusterState,
+    handovers: &'a [Handover],
     restart: bool,
 }
 
@@ -51,11 +56,11 @@ impl Rehearsal<'_> {
     fn schedule(mut self, mut pending: Vec<Change>) -> Result<Vec<Change>> {
         let mut scheduled = Vec::new();
         while let Some(first) = pending.first() {
-            let at = match self.attempt(first) {
+            let at = match self.attempt(first, &pending) {
                 Ok(()) => 0,
                 Err(error) => (1..pending.len())
                     .filter(|at| may_overtake(&pending[*at], &pending[..*at]))
-                    .find(|at| self.attempt(&pending[*at]).is_ok())
+                    .find(|at| self.attempt(&pending[*at], &pending).is_ok())
                     .ok_or_else(|| refused(first, error))?,
             };
             scheduled.push(pending.remove(at));
@@ -69,12 +74,30 @@ impl Rehearsal<'_> {
         Ok(scheduled)
     }
 
-    /// Makes the whole change or nothing of it.
-    fn attempt(&mut self, change: &Change) -> Result<()> {
+    /// Makes the whole change or nothing of it. It is one of the `pending` ones.
+    fn attempt(&mut self, change: &Change, pending: &[Change]) -> Result<()> {
+        self.check_handovers(change, pending)?;
         let mut copy = self.clone();
         copy.make(change)?;
+
         *self = copy;
         Ok(())
+    }
+
+    /// Checks that the guests whose volumes a change takes have given them up. Its guest would restart without them.
+    fn check_handovers(&self, change: &Change, pending: &[Change]) -> Result<()> {
+        let is_unchanged = |guest| pending.iter().any(|it| changed_guest(it) == Some(guest));
+        let mut handovers = self.handovers.iter().filter(|it| it.to == change.name);
+        match handovers.find(|it| is_unchanged(it.from)) {
+            Some(handover) if matches!(change.step, Step::Replace { .. }) => {
+                let from = self.state.guest(handover.from).map_or("", |it| &it.name);
+                Err(Code::Conflict.error(format!(
+                    "guest {from} still has a volume that it is to get. Swapping volumes takes two steps: remove one \
+                     from its guest first"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn make(&mut self, Change { step, name, .. }: &Change) -> Result<()> {
@@ -178,7 +201,6 @@ impl Rehearsal<'_> {
             guest,
             expected,
             replicas,
-            provided_on: None,
             definition,
         };
         rehearse_draft(&mut self.state, &Draft::Change { change }).map(drop)
@@ -261,6 +283,17 @@ impl Rehearsal<'_> {
         }
         let operation = services::operation(&self.state, self.wanted, name);
         self.submit(operation.ok_or_else(|| Code::NotFound.error("a back end is missing"))?)
+    }
+}
+
+/// The guest that a change may redefine, stop or remove.
+fn changed_guest(change: &Change) -> Option<GuestId> {
+    match change.step {
+        Step::Replace { guest, .. }
+        | Step::DropPending { guest, .. }
+        | Step::Revise { guest }
+        | Step::Delete { guest } => Some(guest),
+        _ => None,
     }
 }
 

@@ -19,11 +19,10 @@ use crate::cluster::submit::{commit, submit};
 use crate::cluster::wait::wait_for;
 use crate::operations::boards::drain::removal_blockers;
 use crate::operations::guests::stopping::{self, Stop};
-use crate::operations::replicas::view_when_verified;
+use crate::operations::replicas::{change_obstacle, view_when_verified};
 use crate::operations::volumes::drop_replica::DroppedReplica;
 use crate::operations::volumes::provision::{
-    ChosenBoards, Provision, await_blanks, grow_to_size, provided_boards, record_provided,
-    replace_overwritten,
+    ChosenBoards, Provision, await_blanks, grow_to_size, remove_overwritten,
 };
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, create_guest};
@@ -44,16 +43,16 @@ pub struct Executor<'a> {
     pub edition: u32,
     pub restart: bool,
     pub changes: &'a [Change],
-    /// What the survey of the guests' volumes has found and chosen.
+    /// The plan for the guests' volumes.
     pub volumes: &'a Provision,
     /// A wait fails when nothing has changed for this long.
     pub timeout: Duration,
 }
 
 impl Executor<'_> {
-    /// Replaces the volumes that are in the way, grows those that are too small, and then makes all changes.
+    /// Removes the volumes that are in the way, grows those that are too small, and then makes all changes.
     pub fn run(&mut self) -> Result<()> {
-        replace_overwritten(self.client, &self.volumes.overwritten)?;
+        remove_overwritten(self.client, &self.volumes.overwritten)?;
         for growth in &self.volumes.small {
             self.check_cancelled()?;
             grow_to_size(self.client, growth)?;
@@ -269,16 +268,15 @@ impl Executor<'_> {
             .transpose()?;
         let served = self.served_by(guest)?;
         self.check_cancelled()?;
-        match change {
-            Some(change) => commit(self.client, &Draft::Change { change }).map(drop)?,
-            // This run may have created its volumes again, because the boards that had them are gone.
-            None => record_provided(self.client, guest, &self.volumes.created_on)?,
+        if let Some(change) = change {
+            commit(self.client, &Draft::Change { change })?;
         }
         if !self.restart {
             return Ok(());
         }
         // The guest would otherwise start again without its new volumes.
         await_blanks(self.client, &[name])?;
+        self.wait(|_, view| Ok(Vec::from_iter(change_obstacle(view, guest))))?;
         self.check_cancelled()?;
         let view = self.client.view()?;
         if self.is_to_stop(&view.state, guest, self.configured_slot(name)?) {
@@ -319,12 +317,10 @@ impl Executor<'_> {
             definition,
             ..
         } = self.provide(slot, pending)?;
-        let created_on = &self.volumes.created_on;
         Ok(GuestChange {
             guest,
             expected,
             replicas,
-            provided_on: provided_boards(self.client, &view, (guest, &definition), created_on)?,
             definition,
         })
     }

@@ -17,12 +17,12 @@ impl BegunVolumes {
     pub fn create(&mut self, client: &mut Client, volumes: Vec<Missing>) -> Result<()> {
         for missing in volumes {
             let volume = (volume_name(missing.name())?, missing.boards());
-            let is_blank = missing.is_blank();
+            let is_left_to_boards = missing.is_blank() || missing.is_resynced();
             let created = create_missing(client, vec![missing]);
             // If the name was taken meanwhile, the volume is somebody else's.
             let is_taken =
                 matches!(&created, Err(it) if matches!(it.code, Code::AlreadyExists | Code::Busy));
-            if !is_blank && !is_taken {
+            if !is_left_to_boards && !is_taken {
                 self.0.push(volume);
             }
             created?;

@@ -111,6 +111,7 @@ impl<'a> GuestEntry<'a> {
         let definition = &mut new.definition;
         definition.stop_timeout_s = self.stop_timeout_s;
         for volume in definition.volumes.iter_mut().filter(|it| it.is_stored()) {
+            volume.is_upload = self.volumes.uploads.contains(volume.name.as_str());
             if let Some(mib) = self.volumes.blank.get(volume.name.as_str()) {
                 (volume.is_blank, volume.size_mib) = (true, *mib);
             }

@@ -188,7 +188,7 @@ impl Prepared {
             check_known(client, &extended, &lock, &view.state, container)?;
         }
         let mut volumes = volumes_for(client, &view, &files, &alone.text)?;
-        if volumes.new.len() != files.new_volumes.len() || !volumes.effects.is_empty() {
+        if volumes.new.len() != files.new_volumes.len() {
             return Err(refusal(
                 Code::Unreachable,
                 text!(
@@ -223,6 +223,7 @@ impl Prepared {
         );
         steps.extend(self.volumes.new.iter().map(|it| it.describe(&self.view)));
         steps.extend(self.delay_step.as_ref().map(Text::from));
+        steps.extend(self.volumes.effects.iter().map(|it| it.text.clone()));
         Effects::steps(steps).losing_in(&self.view, self.volumes.losses.clone())
     }
 

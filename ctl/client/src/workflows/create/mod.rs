@@ -32,7 +32,7 @@ use crate::operations::guests::lifecycle::wait_running;
 use crate::operations::load::load_guest;
 use crate::operations::policy::default_delay;
 use crate::operations::volumes::provision::{
-    Configured, Growth, Provision, Scope, UnboundGuests, create_missing, survey,
+    Configured, Growth, Provision, Scope, UnboundGuests, create_missing, plan_volumes,
 };
 use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
@@ -251,7 +251,7 @@ fn volumes_for(
     let slot = rehearse_guest(&mut goal, new)?;
     let mut configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
     UnboundGuests::read(table).release(&mut configured);
-    survey(client, view, &configured, Scope::Listed, &[])
+    plan_volumes(client, view, &configured, Scope::Listed, &[])
 }
 
 /// Explains where a new guest is, after waiting for an owner if it `starts`. The guest exists even if no board answers,

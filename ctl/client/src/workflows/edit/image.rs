@@ -12,11 +12,12 @@ use toml_edit::{DocumentMut, TableLike};
 use super::EditWithBackups;
 use super::container::ContainerTable;
 use super::request::{Edit, EditRequest, Settings};
+use crate::cluster::wait::{DISK_WAIT, Waited, wait_until};
 use crate::operations::containers::{definition, templates};
 use crate::operations::firmware::download::fetch_available;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::load::{check_known, document_of, load_configuration, record_pins};
-use crate::operations::replicas::boards_of;
+use crate::operations::replicas::{boards_of, change_obstacle};
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disks, expected_boards, volume_name};
 use crate::plan::executor::{Request as _, refusal};
@@ -24,7 +25,7 @@ use crate::workflows::apply::one_group;
 use crate::workflows::create::configuration::{self, has, tables};
 use crate::workflows::create::images::upload_images;
 use crate::workflows::kept_config;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Result, Text};
 
 pub(crate) use crate::operations::containers::has_own_runtime;
 use crate::operations::containers::names_runtime;
@@ -121,6 +122,10 @@ pub(crate) fn check_swap(client: &mut Client, guest: &str, version: &ImageVersio
     if super::is_in_file(client, guest)? {
         kept_config::require_current(client)?;
     }
+    let view = client.view()?;
+    if let Some(why) = change_obstacle(&view, view.guest_named(guest)?) {
+        return Err(refusal(Code::Conflict, why));
+    }
     request(guest).prepare(client, Some(version)).map(drop)
 }
 
@@ -137,7 +142,14 @@ pub(crate) fn swap_image(client: &mut Client, guest: &str, version: &ImageVersio
     }
     let request = request(guest);
     let (effects, prepared) = request.prepare(client, Some(version))?;
-    request.run(client, prepared, &effects).map(drop)
+    request.run(client, prepared, &effects)?;
+    // The guest would start with its present image while the change is pending.
+    let mut obstacle = |view: &ClusterView| Vec::from_iter(change_obstacle(view, id));
+    match wait_until(client, Some(DISK_WAIT), &mut obstacle)? {
+        Waited::Complete => Ok(()),
+        Waited::Cancelled(left) => Err(Code::Cancelled.error(Text::join(&left, ""))),
+        Waited::TimedOut(left) => Err(Code::Timeout.error(Text::join(&left, ""))),
+    }
 }
 
 /// What the pools have of an image that a guest is to get.

@@ -378,8 +378,7 @@ impl GuestUpdate {
         Planned::lossless(request).execute(client).map(drop)
     }
 
-    /// The cluster forgets the in-sync set when the guest gets another volume, but keeps a forced copy. Without one, a
-    /// guest that never opens its volumes could not be rolled back.
+    /// A guest that never opens its volumes could not be rolled back unless the cluster knows which copy counts.
     fn record_current_copy(&self, client: &mut Client) -> Result<()> {
         let volumes = GuestVolumes::query(client, &self.request.guest)?;
         let (guest, current) = (volumes.guest, volumes.current(Some(&self.snapshot))?);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster_proto::state::types::{Operation, Wanted};
+use hearth_client::Plan as _;
 use hearth_client::volumes::plan_grow;
-use hearth_client::{Code, Plan as _};
 use serde_json::json;
 use test_boards::Io;
 
@@ -86,13 +86,16 @@ fn a_stopped_guest_gets_a_disk_while_one_of_its_boards_is_off() {
 }
 
 #[test]
-fn a_running_guest_gets_no_first_volume_that_would_make_it_wait_for_a_board() {
+fn a_running_guest_starts_with_its_first_volume_while_a_board_is_off() {
     let rig = Rig::real(&db_table("", 2));
     let mut client = rig.connect();
     rig.power(BETA, false);
     rig.edit("volume = 'data'", "volume = 'other'");
-    assert_fails(apply(&mut client, true), Code::NotFound);
-    assert!(rig.runs(DB));
+    apply(&mut client, true).unwrap();
+    rig.boards(|it| it.write("db", 0, b"mine"));
+    rig.power(BETA, true);
+    rig.idle();
+    assert!(rig.has("beta/other: mine"));
 }
 
 #[test]

@@ -94,6 +94,9 @@ fn a_volume_that_begins_like_a_qcow2_file_is_copied_as_it_is() {
     stored(plan_apply(client, request!()))
         .execute(client)
         .unwrap();
+    let second_copy =
+        hearth_client::volumes::plan_create(client, request!("name": "raw", "bytes": MIB));
+    second_copy.unwrap().execute(client).unwrap();
     assert!(
         rig.fake.cluster.lock().boards[BETA]
             .disk

@@ -231,3 +231,35 @@ fn a_stopped_guest_neither_gets_nor_loses_a_local_volume_unnoticed() {
         "{troubles}"
     );
 }
+
+/// The volume's generation is far above that of the guest which gains it.
+#[test]
+fn a_guest_gains_a_much_used_volume_in_a_power_cut() {
+    let (rig, mut client) = start();
+    let logger = "[[guest]]\nname = 'logger'\nmemory = 16\nkernel = 'disks'\nallowed = ['alpha', 'beta']\nnic = [{}]\n\
+                  disk = [{ volume = 'logs', size = 1, copies = 2 }]\n";
+    rig.append(logger);
+    apply(&mut client, false).unwrap();
+    for _ in 0..40 {
+        rig.boards(|it| it.sleep(Duration::from_secs(6)));
+        rig.boards(|it| it.write("logger", 0, b"last"));
+    }
+    rig.edit(logger, "");
+    rig.edit(
+        "= 10 }",
+        "= 10 }, { volume = 'logs', copies = 2, replace_after = 10 }",
+    );
+    apply(&mut client, false).unwrap();
+    rig.boards(|it| it.write("db", 0, b"mine"));
+    rig.boards(|it| (ALPHA..=GAMMA).for_each(|board| it.turn_off(board)));
+    rig.boards(|it| (ALPHA..=GAMMA).for_each(|board| it.turn_on(board)));
+    rig.boards(|it| it.sleep(REBUILD));
+
+    let state = rig.client().view().unwrap().state;
+    assert_eq!(
+        (state.volumes_of(DB).count(), state.in_sync(DB).len()),
+        (2, 2)
+    );
+    assert!(state.replicas(DB).unwrap().generation > 512);
+    assert!(rig.runs(DB) && rig.has("alpha/logs: last") && rig.has("beta/data: mine"));
+}

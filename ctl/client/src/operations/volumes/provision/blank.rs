@@ -6,45 +6,13 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::Volume;
 
 use super::missing::Origin;
-use super::survey::Survey;
+use super::planner::Planner;
 use super::types::{Configured, Provision};
 use crate::cluster::wait::{DISK_WAIT, Waited, wait_until};
 use crate::operations::replicas::board_names;
 use crate::{Client, ClusterView, Code, Result, Text};
 
-impl<'a> Survey<'a> {
-    /// The volume as its guest's present or pending definition has it.
-    pub(super) fn recorded(&self, volume: &Configured) -> Option<&'a Volume> {
-        let definitions = self.view.state.definitions_of(volume.id?);
-        let mut volumes = definitions.flat_map(|it| it.stored());
-        volumes.find(|it| it.name == volume.name.as_str())
-    }
-
-    /// True if the boards have been asked for this volume on some of `boards`, and still see to all its copies.
-    pub(super) fn is_blank(&self, volume: &Configured, boards: BoardSet) -> bool {
-        self.recorded(volume)
-            .is_some_and(|it| it.is_blank && !(self.view.state.boards_of(it) & boards).is_empty())
-    }
-
-    /// True for a new, empty volume that need not wait for some of its `boards`, which are away. They create their
-    /// copies when they return.
-    pub(super) fn can_do_without_away(&self, volume: &Configured, boards: BoardSet) -> bool {
-        let (state, silent) = (&self.view.state, self.silent(boards));
-        // An existing guest would wait for them, unless the volume joins replicated ones that it keeps.
-        let keeps_set = |guest| state.replicated(guest).any(|it| !self.is_released(it));
-        volume.origin() == Some(Origin::Zeros)
-            && volume.id.is_none_or(keeps_set)
-            && self.recorded(volume).is_none()
-            && self.holders(boards, &volume.name).is_empty()
-            && silent != boards
-            && silent.iter().all(|it| self.is_away(it))
-    }
-
-    /// A board that has yet to join may bring volumes along, and one that answers without a disk gets none later.
-    pub(super) fn is_away(&self, board: BoardId) -> bool {
-        self.view.has_ever_joined(board) && !self.view.answers(board)
-    }
-
+impl Planner<'_> {
     /// Plans to give a blank volume's template to those of its `boards` that wait for it.
     pub(super) fn supply_template(&mut self, volume: &Configured, boards: BoardSet) {
         let Some(Origin::Template(template)) = volume.origin() else {
@@ -57,7 +25,7 @@ impl<'a> Survey<'a> {
         };
         let waiting: BoardSet = boards.iter().filter(waits).collect();
         if !waiting.is_empty() {
-            self.found.add_templates([(template.to_string(), waiting)]);
+            self.plan.add_templates([(template.to_string(), waiting)]);
         }
     }
 }
@@ -96,9 +64,7 @@ pub fn await_blanks(client: &mut Client, guests: &[&str]) -> Result<()> {
 }
 
 fn describe_creation(view: &ClusterView, volume: &Volume) -> Option<Text> {
-    let can_create = |board: &BoardId| view.answers(*board) && view.is_member(*board);
-    let boards = view.state.boards_creating(volume).iter();
-    let boards: BoardSet = boards.filter(can_create).collect();
+    let boards = view.working(view.state.boards_creating(volume));
     (!boards.is_empty()).then(|| {
         let boards = board_names(view, boards);
         text!("volume {} is being created on {boards}", volume.name)

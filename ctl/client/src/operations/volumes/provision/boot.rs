@@ -6,12 +6,12 @@ use cluster_proto::state::types::BootMethod;
 use hearth_pack::boot::{self, Loader};
 
 use super::missing::Origin;
-use super::survey::Survey;
+use super::planner::Planner;
 use super::types::Configured;
 use crate::plan::executor::refusal;
 use crate::{Code, Error, Result};
 
-impl Survey<'_> {
+impl Planner<'_> {
     /// Refuses a guest if one of its images is truncated, or it is certain that none boots. An image that depends on a
     /// boot entry gets one in the guest's new variables. `volumes` are those of one guest.
     pub fn check_boot(&mut self, volumes: &[Configured]) -> Result<()> {
@@ -21,7 +21,7 @@ impl Survey<'_> {
         let (mut may_boot, mut obstacle, mut entry) = (first.has_ephemeral_disk, None, None);
         for volume in volumes.iter().filter(|it| !it.is_variables) {
             match self
-                .found
+                .plan
                 .new
                 .iter()
                 .find(|it| it.name == volume.name)
@@ -61,13 +61,13 @@ impl Survey<'_> {
         let Some(loader) = entry else { return Ok(()) };
         let name = volumes.iter().find(|it| it.is_variables).map(|it| &it.name);
         match self
-            .found
+            .plan
             .new
             .iter_mut()
             .find(|it| Some(&it.name) == name && it.origin == Origin::Zeros)
         {
             Some(variables) => variables.origin = Origin::BootEntry(loader),
-            None => self.found.notes.push(text!(
+            None => self.plan.notes.push(text!(
                 "guest {}: {}",
                 first.guest,
                 boot::entry_advice(&loader)

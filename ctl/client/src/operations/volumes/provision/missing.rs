@@ -1,5 +1,5 @@
-//! Carries out a survey: places the volumes that are missing, creates those that the boards cannot, and has those grown
-//! that are too small.
+//! Carries out a plan: records what it has found, creates the volumes that the boards cannot, and has those grown that
+//! are too small.
 
 use std::mem::take;
 
@@ -18,12 +18,12 @@ use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::create::{
     Contents, VolumeSpec, create_volume, retry_waiting_guests,
 };
-use crate::operations::volumes::disks::{VolumeCopy, VolumeInfo, disk, mib};
+use crate::operations::volumes::disks::{VolumeInfo, disk, mib};
 use crate::operations::volumes::grow::GrowthOrder;
-use crate::operations::volumes::identity::{adopt, adopt_as_new, delete_kept, renew_id};
+use crate::operations::volumes::identity::delete_kept;
 use crate::operations::volumes::task::{run_when_released, wire_name};
 use crate::operations::volumes::template_copy;
-use crate::operations::volumes::temporary::{fill_temporary, to_temporary};
+use crate::operations::volumes::temporary::fill_temporary;
 use crate::{Client, ClusterView, Code, Result, Text, Wait};
 
 /// Where a new volume's data come from.
@@ -37,10 +37,8 @@ pub(super) enum Origin {
     BootEntry(String),
     /// A template that some board has.
     Template(VolumeName),
-    /// Another board's volume, which no guest has used yet.
-    Other(BoardId),
-    /// The guest's owner resyncs it.
-    Owner,
+    /// The boards resync it from another copy, which has this size.
+    Resync { bytes: u64 },
 }
 
 /// A volume that `boards` should have and do not.
@@ -50,8 +48,6 @@ pub struct Missing {
     pub(super) bytes: u64,
     pub(super) is_thin: bool,
     pub(super) origin: Origin,
-    /// A board that has the volume already.
-    pub(super) holder: Option<BoardId>,
     /// It is a container's image, and takes the place of any kept volume of its name.
     pub(super) is_image: bool,
     /// The guests that get it, if the cluster state does not have it yet.
@@ -74,9 +70,9 @@ impl Missing {
         !self.new_for.is_empty() && matches!(self.origin, Origin::Zeros | Origin::Template(_))
     }
 
-    /// True if another board has the volume already.
-    pub fn is_further_copy(&self) -> bool {
-        matches!(self.origin, Origin::Other(_) | Origin::Owner)
+    /// True if the boards make it from another copy, once its guest has that.
+    pub fn is_resynced(&self) -> bool {
+        matches!(self.origin, Origin::Resync { .. })
     }
 
     /// The plan's line for creating it.
@@ -97,11 +93,7 @@ impl Missing {
             Origin::Template(template) => {
                 text!("volume {name}: new on {boards}, a clone of template {template}")
             }
-            Origin::Other(board) => text!(
-                "volume {name}: new on {boards}, a copy of that on {}",
-                view.board_name(*board)
-            ),
-            Origin::Owner => text!("volume {name}: another copy on {boards}"),
+            Origin::Resync { .. } => text!("volume {name}: another copy on {boards}"),
         }
     }
 }
@@ -110,42 +102,19 @@ impl Missing {
 pub struct Overwritten {
     pub(super) name: VolumeName,
     pub(super) board: BoardId,
-    /// The ID of the unused volume.
-    pub(super) replaced: VolumeId,
-    /// The ID, size and kind of the guest's volume.
     pub(super) id: VolumeId,
-    pub(super) bytes: u64,
-    pub(super) is_thin: bool,
 }
 
-/// Replaces the volumes with empty copies, once the operator has accepted their loss. A resync would keep their data as
-/// a snapshot, which would pass for the guest's.
-pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Result<()> {
-    for Overwritten {
-        name,
-        board,
-        replaced,
-        id,
-        bytes,
-        is_thin,
-    } in volumes
-    {
+/// Removes the volumes, once the operator has accepted their loss.
+pub fn remove_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Result<()> {
+    for Overwritten { name, board, id } in volumes {
         let view = client.view()?;
         let found = disk(client, &view, *board)?;
-        // An earlier part of the same command may have replaced it already.
-        let is_unchanged = |it: &VolumeInfo| !it.used && it.id == *replaced;
-        if !found.is_some_and(|it| it.any_volume(name).is_some_and(is_unchanged)) {
-            continue;
+        // An earlier part of the same command may have removed it already.
+        let is_unchanged = |it: &VolumeInfo| !it.used && it.id == *id;
+        if found.is_some_and(|it| it.any_volume(name).is_some_and(is_unchanged)) {
+            remove_when_released(client, &view, name, *board)?;
         }
-        remove_when_released(client, &view, name, *board)?;
-        let spec = VolumeSpec {
-            name: name.clone(),
-            id: Some(*id),
-            bytes: *bytes,
-            is_thin: *is_thin,
-            contents: Contents::Replica,
-        };
-        create_volume(client, spec, &[*board])?;
     }
     Ok(())
 }
@@ -170,33 +139,41 @@ impl Placement {
 }
 
 impl Provision {
-    /// Records the placements, and adopts the volumes that guests get. This comes before any volume is created.
+    /// Tells the cluster where the volumes are that exist, and which of their copies count. This comes before any
+    /// volume is created.
     pub fn use_existing(&mut self, client: &mut Client) -> Result<()> {
-        for (name, boards) in take(&mut self.separated) {
-            adopt_as_new(client, &name, boards)?;
-        }
-        for (name, id) in take(&mut self.renewed) {
-            renew_id(client, &name, id)?;
-        }
-        let (placements, adopted) = (take(&mut self.founding), take(&mut self.adopted));
-        if placements.is_empty() && adopted.is_empty() {
-            return Ok(());
-        }
+        let (placements, claims) = (take(&mut self.founding), take(&mut self.claims));
         for &Placement { guest, boards, .. } in &placements {
             submit(client, Operation::PlaceReplicas { guest, boards })?;
         }
-        for (name, boards) in &adopted {
-            adopt(client, name, *boards)?;
+        for claim in &claims {
+            claim.run(client)?;
+        }
+        self.force_first_copies(client)?;
+        if placements.is_empty() && claims.is_empty() {
+            return Ok(());
         }
         retry_waiting_guests(client, |volume| {
             placements.iter().any(|it| it.guest == volume.guest)
-                || adopted.iter().any(|it| volume.name == it.0.as_str())
+                || claims.iter().any(|it| volume.name == it.name.as_str())
         })
+    }
+
+    /// Lets the guests that have never run start without the copies that they lack. The boards then make those.
+    pub fn force_first_copies(&mut self, client: &mut Client) -> Result<()> {
+        for (guest, complete) in take(&mut self.forced) {
+            if let Some(board) = complete.iter().next() {
+                submit(client, Operation::Force { guest, board })?;
+            }
+        }
+        Ok(())
     }
 }
 
-/// Creates the volumes of a survey that has just been made, one after another. A blank one only gets its template.
-pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> {
+/// Creates the volumes of a plan that has just been made, one after another. A blank one only gets its template.
+pub fn create_missing(client: &mut Client, mut volumes: Vec<Missing>) -> Result<()> {
+    client.notes(volumes.iter().filter_map(|it| it.note.as_ref()));
+    volumes.retain(|it| !it.is_resynced());
     if volumes.is_empty() {
         return Ok(());
     }
@@ -216,9 +193,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             bytes,
             is_thin,
             origin,
-            holder,
             is_image,
-            note,
             ..
         } = volume;
         if client.is_cancelled() {
@@ -226,10 +201,8 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
                 Code::Cancelled.error(format!("cancelled before volume {name} was created"))
             );
         }
-        client.notes(note);
         // Its copy on a board that is away would be in the way when that returns.
-        let is_replaced =
-            |it: &&DetachedVolume| is_image && holder.is_none() && it.name == name.as_str();
+        let is_replaced = |it: &&DetachedVolume| is_image && it.name == name.as_str();
         for kept in view.state.kept_volumes().filter(is_replaced) {
             let away = BoardSet::from_iter(kept.boards.iter().filter(|it| !view.answers(*it)));
             if !away.is_empty() {
@@ -241,26 +214,20 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         }
         // Another check would read the cluster state and the disks, which takes far longer than creating these.
         let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
-        // A board that is to have a replica also creates it by itself, and may be first.
-        let may_exist = origin == Origin::Owner;
         let contents = match origin {
             Origin::Image(image) => Contents::Image(client.open_image(&image, Some(bytes))?),
             Origin::BootEntry(loader) => Contents::Image(fill_temporary(bytes, |to| {
                 to.extend(bytes)?;
                 to.write(0, &boot::variable_store(&loader), bytes)
             })?),
-            Origin::Other(board) => {
-                Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
-            }
             Origin::Template(template) => Contents::Template(template),
-            Origin::Owner => Contents::Replica,
+            Origin::Resync { .. } => continue,
             Origin::Zeros => Contents::Zeros,
         };
-        let id = holder.and_then(|it| view.state.volume_on(name.as_str(), BoardSet::of(it)));
         let (spec, boards) = (
             VolumeSpec {
                 name,
-                id,
+                id: None,
                 bytes,
                 is_thin,
                 contents,
@@ -271,10 +238,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             created.push(spec.name.clone());
             spec.start(client, &view, &boards, Wait::Unlimited)?;
         } else {
-            match create_volume(client, spec, &boards) {
-                Err(error) if may_exist && error.code == Code::AlreadyExists => {}
-                created => created?,
-            }
+            create_volume(client, spec, &boards)?;
         }
     }
     if created.is_empty() {

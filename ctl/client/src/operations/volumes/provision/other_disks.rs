@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::BoardSet;
 
-use super::missing::{Missing, Origin};
+use super::missing::Missing;
 use crate::operations::boards::media::{DiskUse, attached_disks};
 use crate::operations::volumes::disks::expected_boards;
 use crate::plan::executor::refusal;
@@ -12,9 +12,8 @@ use crate::{Client, ClusterView, Code, Result};
 ///
 /// A board with a new card founds its cluster again from the package, so the cluster state says that no guest has run.
 pub fn refuse_unused_pools(client: &mut Client, view: &ClusterView, new: &[Missing]) -> Result<()> {
-    let is_awaited = |it: &&Missing| {
-        it.origin != Origin::Owner && !expected_boards(&view.state, it.name()).is_empty()
-    };
+    let is_awaited =
+        |it: &&Missing| !it.is_resynced() && !expected_boards(&view.state, it.name()).is_empty();
     let awaited = Vec::from_iter(new.iter().filter(is_awaited));
     let boards = awaited.iter().fold(BoardSet(0), |all, it| all | it.boards);
     for board in boards.iter().filter(|it| view.answers(*it)) {

@@ -7,7 +7,7 @@ use cluster_proto::state::types::VolumeKind;
 use storage::VolumeName;
 
 use super::missing::{Origin, Placement};
-use super::survey::Survey;
+use super::planner::Planner;
 use super::types::{ChosenBoards, Configured};
 use crate::Result;
 use crate::operations::guests::past_runs::may_have_run;
@@ -16,29 +16,46 @@ use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::hosts;
 use crate::operations::volumes::template_copy;
 
-impl<'a> Survey<'a> {
-    /// The boards for a volume of a guest that is new, or whose local volumes become replicated. All its volumes get
-    /// the same. `None` leaves them where the configuration alone puts them.
-    pub(super) fn place(&mut self, volume: &Configured) -> Option<BoardSet> {
-        if let Some(chosen) = self.found.placements.get(&volume.guest) {
-            return (chosen.all.len() == volume.copies).then_some(chosen.all);
+impl Planner<'_> {
+    /// The boards for a volume that its guest gains, or that becomes replicated. All its volumes get the same.
+    pub(super) fn place(&mut self, volume: &Configured) -> BoardSet {
+        if let Some(boards) = self.inherited_boards(volume) {
+            return boards;
+        }
+        if let Some(chosen) = self.plan.placements.get(&volume.guest) {
+            let boards = Some(chosen.all).filter(|it| it.len() == volume.copies);
+            return boards.unwrap_or(volume.boards);
         }
         let chosen = match volume.id {
-            Some(guest) => self.choose_further(volume, guest)?,
-            None => self.choose(volume)?,
+            Some(guest) => self.choose_further(volume, guest),
+            None => self.choose(volume),
+        };
+        let Some(chosen) = chosen else {
+            return volume.boards;
         };
         let passed_over = self.silent(volume.boards) - chosen.all;
         if volume.id.is_none() && !passed_over.is_empty() {
             // A cluster that is founded again chooses that board, and could take a deleted guest's copy for the newest.
-            self.found.notes.push(text!(
+            self.plan.notes.push(text!(
                 "{} could not be asked for an earlier volume {}. If `hearth volume list` later shows one there, export \
                  what you need of it, and remove it",
                 board_names(self.view, passed_over),
                 volume.name
             ));
         }
-        self.found.placements.insert(volume.guest.clone(), chosen);
-        Some(chosen.all)
+        self.plan.placements.insert(volume.guest.clone(), chosen);
+        chosen.all
+    }
+
+    /// A further volume goes where the guest's others are, which may have moved since it was created.
+    fn inherited_boards(&self, volume: &Configured) -> Option<BoardSet> {
+        let (state, id) = (&self.view.state, volume.id?);
+        let mut others = state.volumes_of(id);
+        others.find(|it| it.kind == volume.kind && !self.is_released(it))?;
+        match volume.kind {
+            VolumeKind::Replicated => state.replicas(id).map(|it| it.boards),
+            _ => Some(BoardSet::of(state.current_home(id, volume.home))),
+        }
     }
 
     /// Other boards for a volume of a guest from the boot package, for which the cluster chose without knowing a disk.
@@ -64,7 +81,7 @@ impl<'a> Survey<'a> {
             return Ok(None);
         };
         for volume in all {
-            let fits = match self.holders(boards, &volume.name).is_empty() {
+            let fits = match self.bytes_on(boards, &volume.name).is_none() {
                 true => self.can_create(volume) && !may_have_run(&self.view.state, guest),
                 false => self.are_copies(boards, &volume.name)?,
             };
@@ -72,7 +89,7 @@ impl<'a> Survey<'a> {
                 return Ok(None);
             }
         }
-        self.found.founding.push(Placement {
+        self.plan.founding.push(Placement {
             guest,
             name: self.view.guest_name(guest),
             boards,
@@ -82,7 +99,7 @@ impl<'a> Survey<'a> {
 
     fn planned_boards(&self, guest: GuestId) -> Option<BoardSet> {
         Some(
-            self.found
+            self.plan
                 .founding
                 .iter()
                 .find(|it| it.guest == guest)?
@@ -139,23 +156,13 @@ impl<'a> Survey<'a> {
     /// True if all `boards` have that volume at one size, and either its replica metadata tells them which copy is the
     /// newest, or that makes no difference.
     fn are_copies(&mut self, boards: BoardSet, name: &VolumeName) -> Result<bool> {
-        let copies: Vec<_> = boards
-            .iter()
-            .filter_map(|it| self.copy_on(it, name))
-            .collect();
-        if copies.len() < boards.len()
-            || copies
-                .iter()
-                .any(|it| !it.ready || it.bytes != copies[0].bytes)
-        {
-            return Ok(false);
-        }
-        Ok(copies.iter().all(|it| it.replica != 0) || self.are_identical(boards, name)?)
-    }
-
-    /// All volumes of the guest that has this one.
-    pub(super) fn siblings(&self, volume: &Configured) -> impl Iterator<Item = &'a Configured> {
-        self.configured.iter().filter(|it| it.guest == volume.guest)
+        let bytes = self.bytes_on(boards, name);
+        let whole = self.holders(name, |it| it.ready && Some(it.bytes) == bytes);
+        let replicas = self.holders(name, |it| it.replica != 0);
+        Ok(
+            whole.covers(boards)
+                && (replicas.covers(boards) || self.are_identical(boards, name)?),
+        )
     }
 
     /// The boards for volumes that no guest has used yet.
@@ -168,9 +175,9 @@ impl<'a> Survey<'a> {
             return None;
         }
         let kept = BoardSet::from_iter((!can_move).then_some(volume.home));
-        let all = self.view.state.board_set();
-        let holders = (self.siblings(volume))
-            .fold(BoardSet(0), |found, it| found | self.holders(all, &it.name));
+        let holders = (self.siblings(volume)).fold(BoardSet(0), |found, it| {
+            found | self.holders(&it.name, |_| true)
+        });
         // Guests on different boards may use one name for different volumes.
         let is_anothers = !holders.has(volume.home)
             && self
@@ -219,7 +226,7 @@ impl<'a> Survey<'a> {
             .filter(|it| it.len() == volume.copies);
         let all = all.unwrap_or_else(|| {
             let mut boards = self.fill(volume, BoardSet::of(home));
-            // If too few boards answer, the survey names the others.
+            // If too few boards answer, the refusal names the others.
             for board in volume.boards.iter() {
                 boards.set(board, boards.has(board) || boards.len() < volume.copies);
             }
@@ -241,7 +248,7 @@ impl<'a> Survey<'a> {
     /// Adds the best boards with a suitable disk to `kept`, up to the volume's number of copies.
     fn fill(&self, volume: &Configured, kept: BoardSet) -> BoardSet {
         let bytes = |it: &Configured| {
-            self.size_on(volume.home, &it.name)
+            self.bytes_on(BoardSet::of(volume.home), &it.name)
                 .unwrap_or(it.source.bytes)
         };
         let needed_bytes = self.siblings(volume).map(bytes).sum();
@@ -252,13 +259,13 @@ impl<'a> Survey<'a> {
         // Among equals, the boards that a new cluster would choose come first.
         disks.sort_by_key(|it| !volume.boards.has(it.0));
         let candidates = disks.into_iter().map(|(board, disk)| {
-            let planned = self.found.new.iter().filter(|it| it.boards.has(*board));
+            let planned = self.plan.new.iter().filter(|it| it.boards.has(*board));
             Candidate::new(*board, disk, needed_bytes)
                 .after_planned(planned.map(|it| it.bytes).sum())
         });
         // A volume of that name which is left elsewhere would be mistaken for the guest's.
         let expected = volume.boards | self.pending_boards(volume).unwrap_or(BoardSet(0));
-        let namesakes = self.holders(expected, &volume.name);
+        let namesakes = expected & self.holders(&volume.name, |_| true);
         let best = rank(self.view, candidates, BoardSet::of(volume.home) | namesakes);
         kept | best.into_iter().take(volume.copies - kept.len()).collect()
     }
@@ -276,7 +283,7 @@ impl<'a> Survey<'a> {
                 .find_map(|own| state.replica_plan(it, own));
             self.planned_boards(it).or(Some(plan?.boards))
         });
-        let planned = self.found.placements.values().map(|it| it.all);
+        let planned = self.plan.placements.values().map(|it| it.all);
         let sets = sets.chain(planned.filter(|it| it.len() > 1));
         sets.filter(|it| it.has(board)).count() < BOARD_REPLICAS
     }

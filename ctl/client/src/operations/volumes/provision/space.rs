@@ -1,28 +1,26 @@
-//! The survey's checks of size: whether the boards' disks have space for the volumes that are new or must grow.
+//! Checks that the boards' disks have space for the volumes that are new or must grow.
 
-use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::ids::BoardSet;
 use cluster_proto::state::types::Volume;
 use hearth_pack::Size;
 
 use super::missing::{Growth, Missing, Origin, growth_note};
-use super::survey::Survey;
+use super::planner::Planner;
 use super::types::Configured;
 use crate::operations::volumes::disks::Disk;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::refusal;
 use crate::{Code, Result};
 
-impl Survey<'_> {
-    /// Checks that `boards` can create a volume. It is like the one on `holder`, if a board has it already.
+impl Planner<'_> {
+    /// Checks that `boards` can create a volume.
     pub fn check_missing(
         &self,
         volume: &Configured,
         boards: BoardSet,
         origin: Origin,
-        holder: Option<BoardId>,
     ) -> Result<Missing> {
         let name = &volume.name;
-        let existing = holder.and_then(|it| self.copy_on(it, name));
         let disks = || boards.iter().filter_map(|it| self.disk(it));
         let bytes = match &origin {
             Origin::Template(template) => template_copy::check_before_pull(
@@ -44,9 +42,10 @@ impl Survey<'_> {
                 }
                 bytes
             }
-            _ => existing.map_or(volume.source.bytes, |it| it.bytes),
+            Origin::Resync { bytes } => *bytes,
+            Origin::Zeros | Origin::BootEntry(_) => volume.source.bytes,
         };
-        let is_thin = existing.map_or(volume.source.thin, |it| it.thin);
+        let is_thin = volume.source.thin;
         disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
         let fullest = disks()
             .min_by_key(|it| it.free_bytes)
@@ -55,10 +54,9 @@ impl Survey<'_> {
                 "volume {name} is thin and may grow to {}, but {} has only {} free: watch `hearth volume list`, \
                  since a guest cannot write to a full pool",
             Size(bytes), disk.board, Size(disk.free_bytes)));
-        let is_new = holder.is_none() && self.recorded(volume).is_none();
+        let is_new = self.view.state.attached_on(name.as_str(), boards).is_none();
         Ok(Missing {
             note,
-            holder,
             new_for: Vec::from_iter(is_new.then(|| volume.guest.clone())),
             is_image: volume.is_container_image(),
             name: name.clone(),
@@ -73,12 +71,12 @@ impl Survey<'_> {
     pub fn check_total_space(&self) -> Result<()> {
         for (board, disk) in &self.disks {
             let new = self
-                .found
+                .plan
                 .new
                 .iter()
                 .filter(|it| it.boards.has(*board) && !it.is_thin);
             let new = new.map(|it| it.bytes.saturating_sub(disk.reusable_bytes(&it.name)));
-            let small = self.found.small.iter().filter(|it| it.boards.has(*board));
+            let small = self.plan.small.iter().filter(|it| it.boards.has(*board));
             let growth = small.filter_map(|it| Some(disk.volume(&it.name)?.growth_bytes(it.to)));
             disk.check_space(new.chain(growth).sum(), "for the new and larger volumes")
                 .map_err(|error| refusal(error.code, error))?;
@@ -86,49 +84,41 @@ impl Survey<'_> {
         Ok(())
     }
 
-    /// Compares an existing volume with its `size`.
+    /// Compares the current `copies` of a volume with its `size`. `user` is the volume as a guest has it.
     pub fn check_size(
         &mut self,
         volume: &Configured,
-        boards: BoardSet,
-        present: Option<&Volume>,
+        copies: BoardSet,
+        user: Option<&Volume>,
     ) -> Result<()> {
         let name = &volume.name;
-        // A copy that is behind grows with its resync, unless no other one answers.
-        let behind = present.map(|it| self.view.state.incomplete_copies(it.guest));
-        let current = Some(boards - behind.unwrap_or_default());
-        let current = current
-            .filter(|it| !self.holders(*it, name).is_empty())
-            .unwrap_or(boards);
-        let sizes = || current.iter().filter_map(|it| self.size_on(it, name));
-        let recorded = self.recorded(volume);
-        let user = recorded.or_else(|| self.other_users(volume, boards).first().copied());
-        // After a change of `board`, the guest has another volume of that name than it is to get.
-        let user = user.filter(|it| !(self.view.state.boards_of(it) & boards).is_empty());
+        let sizes = || {
+            copies
+                .iter()
+                .filter_map(|it| Some(self.dataset(it, name)?.bytes))
+        };
         let ordered = user.map_or(0, |it| u64::from(it.size_mib) << 20);
         let (Some(to), Some(least)) = (volume.source.size, sizes().min()) else {
             return Ok(());
         };
         if let Some(most) = sizes().max().filter(|it| *it > to) {
-            self.found.notes.push(text!(
+            self.plan.notes.push(text!(
                 "volume {name} has {}, more than its `size` of {}: no volume shrinks, so write `size = {}`",
                 Size(most),
                 Size(to),
                 most >> 20
             ));
         } else if least < to && ordered == to {
-            self.found.notes.push(growth_note(name, to));
+            self.plan.notes.push(growth_note(name, to));
         } else if least < to || ordered > to {
-            // A further copy is created at the size of the others.
-            let new = self.found.new.iter().filter(|it| it.name == *name);
-            let new = new.fold(BoardSet(0), |all, it| all | it.boards) & boards;
-            self.found.small.push(Growth {
+            self.plan.small.push(Growth {
                 name: name.clone(),
                 user: user.map(|it| (it.guest, it.id)),
-                boards: self.holders(current, name) | new,
+                boards: copies,
                 from: if ordered > to { ordered } else { least },
                 to,
             });
+            let boards = user.map_or(copies, |it| self.view.state.boards_of(it));
             let mut disks = boards.iter().filter_map(|it| self.disk(it));
             let growth = |disk: &Disk| disk.volume(name).map_or(to, |it| it.growth_bytes(to));
             if let Some(disk) = disks.find(|it| growth(it) > it.free_bytes) {

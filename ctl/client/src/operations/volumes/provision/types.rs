@@ -1,18 +1,20 @@
-//! The input and the result of a survey.
+//! The input and the result of the planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet, VolumeId};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
-use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
+use hearth_pack::{FullClusterState, ImageSource, NewVolume, VolumeOrigin};
 use storage::VolumeName;
 use toml_edit::DocumentMut;
 
 use super::missing::{Growth, Missing, Origin, Overwritten, Placement};
+use crate::operations::replicas::{board_names, restore_advice};
 use crate::operations::volumes::disks::mib;
+use crate::operations::volumes::identity::Claim;
 use crate::plan::loss::Loss;
-use crate::{Result, Text};
+use crate::{ClusterView, Result, Text};
 
 /// A volume as the configuration has it.
 pub struct Configured {
@@ -107,6 +109,57 @@ impl Configured {
             VolumeOrigin::Template(name) => VolumeName::new(name.as_str()).map(Origin::Template),
         }
     }
+
+    /// What to do about the volume, which none of its `boards` has. It `is_lost` if its guest has run with it.
+    pub(super) fn describe_absence(
+        &self,
+        view: &ClusterView,
+        boards: BoardSet,
+        is_lost: bool,
+    ) -> Option<Text> {
+        let (name, guest, boards) = (&self.name, &self.guest, board_names(view, boards));
+        let restore = match self.id.and_then(|it| restore_advice(view, it)) {
+            Some(advice) => text!("{advice}. Do that"),
+            None => "Put the disk back".into(),
+        };
+        let mut create = advice!("hearth volume create {name}");
+        match self.origin() {
+            None if self.source.origin == VolumeOrigin::Image => {
+                let remedy = match is_lost {
+                    true => text!(
+                        "It may have held data. {restore}, or start over with `hearth volume create {name} --from FILE`"
+                    ),
+                    false => text!("Put the file back, and run `hearth apply`"),
+                };
+                return Some(text!(
+                    "volume {name} of guest {guest} is missing on {boards}, and its image is not there either. {remedy}"
+                ));
+            }
+            origin if origin.is_none() || !is_lost => return None,
+            Some(Origin::Image(image)) => {
+                create = create.with_option("--from", &image);
+                if let ImageSource::Url(url) = &image {
+                    create = create.with_option("--checksum", url.checksum());
+                }
+                create = create.with_flag("--raw", image.is_raw());
+            }
+            Some(Origin::Template(template)) => create = create.with_option("--template", template),
+            _ => {}
+        }
+        let how = match create.options.is_empty() {
+            true => "",
+            false => "from its image ",
+        };
+        if self.source.bytes > 0 {
+            let mib = self.source.bytes.div_ceil(1 << 20);
+            create = create.with_option("--size", format_args!("{mib}M"));
+        }
+        let create = create.with_flag("--thin", self.source.thin);
+        Some(text!(
+            "volume {name} of guest {guest} is missing on {boards}. It may have held data, so it is not made \
+             {how}again. {restore}, or start over with {create}"
+        ))
+    }
 }
 
 fn volume_name(disk: &manifest::Disk) -> Option<&manifest::Name> {
@@ -136,7 +189,7 @@ impl UnboundGuests {
         self.0.contains(guest)
     }
 
-    /// Lets the survey choose the first board for these guests' volumes.
+    /// Lets the planner choose the first board for these guests' volumes.
     pub fn release(&self, volumes: &mut [Configured]) {
         for volume in volumes {
             volume.is_home_named &= !self.has(&volume.guest);
@@ -160,6 +213,8 @@ pub struct Provision {
     pub new: Vec<Missing>,
     /// The sizes in MiB of those that the boards create, by the names of guest and volume.
     pub(super) blank: BTreeMap<(String, String), u32>,
+    /// Those that the tool uploads, by the same names.
+    pub(super) uploads: BTreeSet<(String, String)>,
     /// Unused volumes that are among the `losses`, since further copies take their place.
     pub overwritten: Vec<Overwritten>,
     /// The boards that lack a template which a group or a blank volume needs, by template.
@@ -170,12 +225,12 @@ pub struct Provision {
     pub(super) first_copies: BTreeMap<String, BoardId>,
     /// The guests from the boot package whose replicas get other boards than the cluster chose.
     pub founding: Vec<Placement>,
-    /// The datasets that guests get, and that the cluster does not know as one volume yet.
-    pub adopted: Vec<(VolumeName, BoardSet)>,
-    /// The copies of kept volumes that become volumes of their own.
-    pub separated: Vec<(VolumeName, BoardSet)>,
-    /// The kept volumes that get new IDs, with their present ones.
-    pub renewed: Vec<(VolumeName, VolumeId)>,
+    /// The boards that have all volumes of a guest which has never run, if others lack one. It starts from one of them.
+    pub(super) forced: BTreeMap<GuestId, BoardSet>,
+    /// What the cluster state has to learn about existing volumes before guests get them.
+    pub(super) claims: Vec<Claim>,
+    /// The volumes that pass from one guest to another.
+    pub handovers: Vec<Handover>,
     /// Volumes that are smaller than their `size`.
     pub small: Vec<Growth>,
     /// What the change does to data that exist.
@@ -184,8 +239,6 @@ pub struct Provision {
     pub losses: Vec<Loss>,
     /// The copies that have been found identical.
     pub compared: Vec<Compared>,
-    /// The boards on which this or an earlier run creates the volumes that guests gain, by volume.
-    pub created_on: BTreeMap<String, BoardSet>,
     /// Differences that the tool leaves as they are, and what to do about them.
     pub notes: Vec<Text>,
     /// True if a guest waits for a template that no board has.
@@ -195,23 +248,17 @@ pub struct Provision {
 }
 
 impl Provision {
-    /// Nothing is to be done to any volume.
-    pub fn unchanged(state: &FullClusterState) -> Self {
-        Self {
-            created_on: super::absent_boards::pending_volumes(state),
-            ..Self::default()
-        }
-    }
-
     /// Keeps what the guests' definitions have to say about the new volumes.
-    pub(super) fn note_blanks(&mut self) -> Result<()> {
-        for volume in self.new.iter().filter(|it| it.is_blank()) {
-            // A template that has yet to be pulled has no size.
-            let size = Some(volume.bytes).filter(|it| *it != 0);
-            let mib = size.map_or(Ok(0), mib)?;
+    pub(super) fn note_origins(&mut self) -> Result<()> {
+        for volume in &self.new {
             let keys = volume.new_for.iter();
             let keys = keys.map(|guest| (guest.clone(), volume.name.to_string()));
-            self.blank.extend(keys.map(|it| (it, mib)));
+            if volume.is_blank() {
+                let mib = mib(volume.bytes)?;
+                self.blank.extend(keys.map(|it| (it, mib)));
+            } else if !volume.is_resynced() {
+                self.uploads.extend(keys);
+            }
         }
         Ok(())
     }
@@ -221,6 +268,12 @@ impl Provision {
         let blank = self.blank.iter().filter(|it| it.0.0 == guest);
         VolumeChoices {
             boards: self.placements.get(guest).copied(),
+            uploads: (self
+                .uploads
+                .iter()
+                .filter(|it| it.0 == guest)
+                .map(|it| it.1.clone()))
+            .collect(),
             first_copy: self.first_copies.get(guest).copied(),
             blank: blank.map(|(key, mib)| (key.1.clone(), *mib)).collect(),
         }
@@ -263,6 +316,8 @@ pub struct VolumeChoices {
     pub first_copy: Option<BoardId>,
     /// The sizes in MiB of those that the boards create, by name.
     pub blank: BTreeMap<String, u32>,
+    /// The names of those that the tool has uploaded for this definition.
+    pub uploads: BTreeSet<String>,
 }
 
 impl VolumeChoices {
@@ -282,6 +337,15 @@ pub struct ChosenBoards {
     pub home: BoardId,
     /// All that get a copy.
     pub all: BoardSet,
+}
+
+/// A volume that passes from one guest to another.
+pub struct Handover {
+    pub volume: VolumeId,
+    /// The guest that gives it up.
+    pub from: GuestId,
+    /// The name of the guest that gets it.
+    pub to: String,
 }
 
 /// Copies of a volume that were read in full and found identical.
