@@ -230,17 +230,7 @@ pub fn guest_names() -> Vec<String> {
     names.map(String::from).collect()
 }
 
-/// The text of a guest's table in the file, if it has one.
-pub fn table_of(name: &str) -> Option<String> {
-    let mut document = parse();
-    position(&document, "guest", name)?;
-    document.retain(|key, _| key == "guest");
-    let tables = document["guest"].as_array_of_tables_mut()?;
-    tables.retain(|it| it["name"].as_str() == Some(name));
-    Some(format!("\n{document}"))
-}
-
-/// Removes such a table, if the file has it.
+/// Removes a table, if the file has it.
 pub fn remove(kind: &str, name: &str) {
     let mut document = parse();
     if let Some(at) = position(&document, kind, name) {

@@ -100,8 +100,6 @@ pub struct Owner {
     pub is_settled: bool,
     /// The file has an edit whose `apply` was disturbed and has failed. It may be impossible until the fault ends.
     has_unapplied_edit: bool,
-    /// The last `apply` was disturbed, so the cluster may keep an earlier version of the file.
-    pub may_pull_old_file: bool,
     pub has_backups: bool,
     pub has_template: bool,
     /// An image of each board's card from some earlier time.
@@ -158,7 +156,6 @@ impl Owner {
             faults: Vec::new(),
             is_settled: false,
             has_unapplied_edit: false,
-            may_pull_old_file: false,
             has_backups,
             has_template: false,
             old_cards,
@@ -309,11 +306,9 @@ impl Owner {
         let line = format!("apply {START_TIMEOUT}{option}");
         if !self.request(&line, is_possible)? {
             self.has_unapplied_edit |= self.step.is_disturbed;
-            self.may_pull_old_file |= self.step.is_disturbed;
             return Ok(false);
         }
         self.has_unapplied_edit = false;
-        self.may_pull_old_file = self.step.is_disturbed;
         if let Ok(again) = self.terminal.ask("apply --dry-run") {
             let changes =
                 list(&again["changes"]).filter(|it| restart || it["at_next_start"] != true);

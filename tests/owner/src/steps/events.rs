@@ -267,9 +267,6 @@ pub fn lose_folder(owner: &mut Owner) -> Outcome {
     owner
         .terminal
         .record("the folder is lost, except for its keys");
-    let guests = Facts::read().guests.into_iter();
-    let remembered = guests.filter_map(|it| Some((folder::table_of(&it.name)?, it.name)));
-    let remembered = Vec::from_iter(remembered.filter(|_| owner.may_pull_old_file));
     let cluster = folder::cluster_name();
     owner.folder.lose();
     owner.request(
@@ -277,12 +274,6 @@ pub fn lose_folder(owner: &mut Owner) -> Outcome {
         true,
     )?;
     folder::write_downloads();
-    // `config pull` has warned of that, and `apply --dry-run` would name the guests that it removes.
-    for (table, name) in remembered {
-        if !folder::has("guest", &name) {
-            folder::append(&table);
-        }
-    }
     // What the cluster keeps is the file as it was last applied.
     let facts = Facts::read();
     for name in folder::guest_names()

@@ -59,7 +59,8 @@ pub fn unpackaged(before: &FullClusterState, now: &ClusterView) -> Option<Text> 
         )
     });
     let is_uploaded = |it: &Image| !it.holders().is_empty() && !is_held(before, &it.digest);
-    let is_at_risk = |it: &Image| is_uploaded(it) && !is_durable(now, &it.digest);
+    let is_needed = |it: &Image| now.state.configuration() != Some(&it.digest);
+    let is_at_risk = |it: &Image| is_uploaded(it) && is_needed(it) && !is_durable(now, &it.digest);
     now.state
         .images
         .iter()

@@ -295,6 +295,9 @@ impl<'a> Prepared<'a> {
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let (request, edition) = (self.request, self.report.edition);
         submit(client, Operation::Follow { edition })?;
+        if self.replaced.is_none() {
+            kept_config::keep_ahead(client)?;
+        }
         let for_updates = self.take_changes_for_updates();
         let mut executor = self.executor(client, &self.changes, request.restart);
         executor.run()?;

@@ -31,6 +31,28 @@ pub fn keep(client: &mut Client) {
     }
 }
 
+/// Has the cluster keep a configuration that is about to be applied. Whoever pulls it after an interruption can then
+/// finish that, where the former one would undo it. A server guest follows only what has been applied.
+///
+/// # Errors
+/// The upload was interrupted. Any other failure is reported when the configuration has been applied.
+pub fn keep_ahead(client: &mut Client) -> Result<()> {
+    let view = client.view()?;
+    if client.is_inside_cluster() || is_shared(client, &view)? {
+        return Ok(());
+    }
+    let is_interruption = |code| {
+        matches!(
+            code,
+            Code::Cancelled | Code::NoLeader | Code::Timeout | Code::Unreachable
+        )
+    };
+    match try_keep(client, None) {
+        Err(error) if is_interruption(error.code) => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Like [`keep`], but fails if a server guest depends on it for its backups and notifications.
 pub fn keep_for_server(client: &mut Client) -> Result<()> {
     let kept = retry_if_stale(|| match client.is_inside_cluster() {

@@ -30,7 +30,7 @@ pub use folder::write;
 pub(crate) use follow::{export, import};
 pub use follow::{follow, is_followed};
 pub use incoming::Merged;
-pub(crate) use keep::{keep, keep_for_server};
+pub(crate) use keep::{keep, keep_ahead, keep_for_server};
 pub use keep::{share, unshare};
 pub use pull::{PullRequest, Pulled, pull};
 

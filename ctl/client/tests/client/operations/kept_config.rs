@@ -75,3 +75,25 @@ fn what_a_command_has_uploaded_outlasts_an_immediate_power_cut_and_one_board() {
         .filter(|it| it.holders().iter().any(|it| it.at() != GAMMA));
     assert_eq!(held.count(), 2, "the kernel and the configuration");
 }
+
+#[test]
+fn an_interrupted_apply_is_finished_by_the_configuration_that_is_pulled() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    apply(client, false).unwrap();
+    rig.add_guest("first", "volume = 'one', size = 1");
+    rig.add_guest("second", "volume = 'two', size = 1");
+    rig.cancel_at("guest first is new");
+    assert_fails(apply(client, false), Code::Cancelled);
+
+    let folder = tempfile::tempdir().unwrap();
+    let request = PullRequest {
+        cluster: "home".into(),
+        from: rig.fake.cluster.addresses(),
+        key: rig.path("cluster.key"),
+        to: folder.path().join("cluster.toml"),
+    };
+    pull(&request, rig.environment()).unwrap();
+    let text = fs::read_to_string(&request.to).unwrap();
+    assert!(text.contains("first") && text.contains("second"), "{text}");
+}
