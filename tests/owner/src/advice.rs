@@ -91,6 +91,10 @@ impl Owner {
         for advice in &refusal.advice {
             results.push(self.follow(advice, line)?);
             if results.last() == Some(&Followed::Done) {
+                if line.starts_with("board remove") {
+                    // The advice may have left further volumes without a guest.
+                    boards::accept_removal(self, line);
+                }
                 let outcome = self.terminal.run(line);
                 if !outcome
                     .as_ref()

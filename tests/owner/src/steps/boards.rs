@@ -72,8 +72,10 @@ pub fn accept_removal(owner: &mut Owner, line: &str) {
     let plan = owner.terminal.ask(&format!("{line} --dry-run"));
     let plan = plan.map(|it| it.to_string());
     for volume in owner.oracle.kept_volumes(&Facts::read()) {
-        let is_unnamed = |plan: &String| !plan.contains(&format!("volume {volume} "));
-        if !plan.as_ref().is_ok_and(is_unnamed) {
+        if plan
+            .as_ref()
+            .is_ok_and(|it| it.contains(&format!("volume {volume} ")))
+        {
             owner.oracle.give_up(&volume);
         }
     }

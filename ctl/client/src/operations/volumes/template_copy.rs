@@ -28,7 +28,8 @@ pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &VolumeName) -> Result<&'a T
     match all.all(|it| it.id == first.id) {
         true => Ok(first),
         false => Err(Code::Conflict.error(text!(
-            "boards have different templates called {name} (`hearth image list`): delete it and add it again"
+            "boards have different templates called {name}, as after an old card was put back. Run `hearth image \
+             delete {name}`, and then `hearth image add {name} FILE`"
         ))),
     }
 }
