@@ -45,8 +45,8 @@ pub struct Setup {
     pub epoch: Epoch,
     /// The replica metadata on this board's disk.
     pub mark: ReplicaMetadata,
-    /// The highest generation that its [joining](crate::state::types::Volume::is_joining) volumes have had. The set's has
-    /// to pass that, or an old copy of one would seem newer than the cluster state, and never be resynced.
+    /// The highest generation that its [joining](crate::state::types::Volume::is_joining) volumes have had. The set's
+    /// must pass that, or an old copy of one would seem newer than the cluster state, and never be resynced.
     pub joining_generation: u32,
     /// The last write that this board's replica has received.
     pub position: Position,

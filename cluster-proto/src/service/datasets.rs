@@ -159,6 +159,8 @@ record! {
         awaits_resync: bool,
         /// The name of the replica that a volume belongs to; 0 if it is new, or its resync has not finished.
         replica: u32,
+        /// The newest generation of the in-sync set that a volume has recorded; 0 if it has never been a replica.
+        generation: u32,
         /// Two copies of a volume with the same version hold the same bytes. It is 0 if unknown.
         version: u64,
     }

@@ -166,8 +166,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Notes which volumes of a guest's `next` definition [join](Volume::is_joining) its present replicas. If all would,
-    /// they are new replicas.
+    /// Notes which volumes of a guest's `next` definition [join](Volume::is_joining) its present replicas. If all
+    /// would, they are new replicas.
     pub(super) fn mark_joining(&self, id: GuestId, next: &mut Definition) {
         let present = |volume: &Volume| self.replicated(id).find(|it| it.id == volume.id);
         let has_settled_volume = next

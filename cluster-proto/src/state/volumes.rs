@@ -48,7 +48,7 @@ record! {
         /// True while it holds only zeros or its template, so that boards create its copies. In a draft, that asks for
         /// a new volume.
         is_blank: bool,
-        /// True while it holds only what the tool has uploaded for a pending change, so that the tool may do that again.
+        /// True while it holds only what the tool has uploaded for a pending change, which it may then upload again.
         is_upload: bool,
         /// The boards that are known to have all of it, until its guest can write to it. The cluster state fills
         /// this in.

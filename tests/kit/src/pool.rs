@@ -35,6 +35,7 @@ fn entry(kind: DatasetKind, name: &str, bytes: &[u8]) -> DatasetEntry {
         is_ready: true,
         awaits_resync: false,
         replica: 0,
+        generation: 0,
         version: 0,
     }
 }

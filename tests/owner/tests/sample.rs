@@ -7,8 +7,9 @@ use std::process::Command;
 /// 3 begins with a converted cluster. In 14 a guest is saved after a key rotation, while a board is off. In the next
 /// four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy beside a
 /// new one, or has old copies while its current one is away. In 7,120 a local volume gains copies beside a former one.
-/// In the last, a running guest gains a volume that another one has replicated.
-const SEEDS: [u32; 12] = [
+/// In the last two, a running guest gains a volume that another one has replicated, and one whose complete copy is on
+/// an old card.
+const SEEDS: [u32; 13] = [
     3,
     5,
     6,
@@ -21,6 +22,7 @@ const SEEDS: [u32; 12] = [
     5_079,
     7_120,
     422_589_808,
+    943_350_251,
 ];
 
 #[test]

@@ -87,12 +87,14 @@ impl PoolJobs {
             is_ready: !is_incomplete && !is_new,
             awaits_resync: false,
             replica: 0,
+            generation: 0,
             version: 0,
         };
         if let Role::Volume(_) = role {
             (entry.volume_id, entry.time) = (VolumeId(dataset.volume_id()), 0);
             let mark = pool_metadata(&metadata.replication);
             entry.replica = mark.map_or(0, |it| it.name);
+            entry.generation = mark.map_or(0, |it| it.generation);
             entry.awaits_resync = mark.is_some_and(|it| it.is_incomplete());
             entry.snapshot_bytes = self.figures.snapshot_bytes(pool, dataset);
             entry.version = pool_version(&dataset);

@@ -85,7 +85,8 @@ pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option
         _ => text!("Drop the changes with `hearth guest revert {name}`, and make them again"),
     };
     Some(text!(
-        "none of its boards is known to have the volumes of its pending changes, so it would start without them. {remedy}"
+        "none of its boards is known to have the volumes of its pending changes, so it would start without them. \
+         {remedy}"
     ))
 }
 

@@ -160,6 +160,7 @@ fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
         snapshots: snapshots.collect(),
         awaits_resync: entry.awaits_resync,
         replica: entry.replica,
+        generation: entry.generation,
         version: entry.version,
     }
 }

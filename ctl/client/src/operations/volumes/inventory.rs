@@ -97,6 +97,9 @@ pub struct VolumeInfo {
     /// The name of the replica that it is part of; 0 if it is new or its resync is incomplete.
     #[serde(skip)]
     pub replica: u32,
+    /// The newest generation of the in-sync set that it has recorded; 0 if it has never been a replica.
+    #[serde(skip)]
+    pub generation: u32,
     /// Copies with the same version hold the same bytes; 0 if unknown.
     #[serde(skip)]
     pub version: u64,

@@ -1,6 +1,6 @@
 //! Which board's copy of a volume a snapshot or an export reads.
 
-use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::state::types::DetachedVolume;
 use cluster_proto::state::types::{Phase, Replicas, VolumeKind};
 use storage::VolumeName;
@@ -10,6 +10,24 @@ use super::inventory::{VolumeInfo, VolumeRole};
 use crate::cluster::words::listed;
 use crate::operations::replicas::fallback::{incomplete_boards, last_resort};
 use crate::{ClusterView, Code, Result};
+
+/// The boards that may have the newest data of a kept volume. Beside those that the cluster state names, that is any
+/// whose copy has seen a later generation: the others may have got old disks since.
+pub fn newest_copies(kept: &DetachedVolume, disks: &[(BoardId, Disk)]) -> BoardSet {
+    let copies = || {
+        disks.iter().filter_map(|(board, disk)| {
+            let copy = disk
+                .volumes
+                .iter()
+                .find(|it| it.id == kept.id && !it.awaits_resync)?;
+            Some((*board, copy.generation))
+        })
+    };
+    let recorded = copies().filter(|it| kept.newest().has(it.0));
+    let generation = recorded.map(|it| it.1).max();
+    let later = copies().filter(|it| generation.is_some_and(|known| it.1 > known));
+    kept.newest() | later.map(|it| it.0).collect()
+}
 
 /// Returns the copies that hold the volume's current data: at least one, and all with the same contents. `disks` are
 /// those of the boards that answer, and `named` are the boards that the user has asked for.
@@ -31,7 +49,7 @@ pub fn choose(
         ([], []) => true,
         ([], _) => kept
             .iter()
-            .any(|it| it.id == volume.id && it.newest().has(board)),
+            .any(|it| it.id == volume.id && newest_copies(it, disks).has(board)),
         _ => volume.role == VolumeRole::Attached,
     };
     let (mut copies, mut found) = (Vec::new(), Vec::new());
@@ -313,6 +331,30 @@ mod tests {
         assert_refused(chosen(&scene, &used, &[]), "not known which copy");
         assert_refused(chosen(&scene, &[(ALPHA, 0)], &[]), "not known which copy");
         assert_eq!(chosen(&scene, &used, &[BETA]), Ok(vec![BETA]));
+    }
+
+    #[test]
+    fn a_later_generation_casts_doubt_on_the_recorded_copy_of_a_kept_volume() {
+        let mut scene = Scene::new();
+        scene.submit(test_kit::keep("data", &[ALPHA]));
+        let kept = scene.0.state.kept_volumes().next().unwrap();
+        let disk = |generation| Disk {
+            volumes: vec![VolumeInfo {
+                id: kept.id,
+                generation,
+                ..VolumeInfo::default()
+            }],
+            ..Disk::default()
+        };
+        for (own, other, is_doubtful) in [
+            (7, 300, true),
+            (300, 7, false),
+            (7, 7, false),
+            (0, 300, true),
+        ] {
+            let newest = newest_copies(kept, &[(ALPHA, disk(own)), (BETA, disk(other))]);
+            assert_eq!((newest.has(ALPHA), newest.has(BETA)), (true, is_doubtful));
+        }
     }
 
     #[test]

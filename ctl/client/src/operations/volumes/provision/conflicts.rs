@@ -167,9 +167,9 @@ impl Planner<'_> {
     ) -> Error {
         let name = &volume.name;
         let mut why = text!(
-            "guest {} would get the volume {name}, which is kept on {}. That board does not answer, or has no disk with \
-             volumes: bring it back, or choose another `volume`. If it is gone for good, give up what it has, which may \
-             be the newest data: `hearth volume remove {name} --board {}`",
+            "guest {} would get the volume {name}, which is kept on {}. That board does not answer, or has no disk \
+             with volumes: bring it back, or choose another `volume`. If it is gone for good, give up what it has, \
+             which may be the newest data: `hearth volume remove {name} --board {}`",
             volume.guest,
             board_names(self.view, away),
             name_list(self.view, &Vec::from_iter(given_up.iter())).join(",")
@@ -191,8 +191,8 @@ impl Planner<'_> {
             return Ok(whole);
         }
         let why = text!(
-            "guest {guest} would get the volume {name}, whose resync on {} has never finished. Choose another `volume`. \
-             `hearth volume export {name} FILE --salvage` saves what is there",
+            "guest {guest} would get the volume {name}, whose resync on {} has never finished. Choose another \
+             `volume`. `hearth volume export {name} FILE --salvage` saves what is there",
             board_names(self.view, copies)
         );
         Err(refusal(Code::Conflict, why))

@@ -12,6 +12,7 @@ use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, undecided};
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::identity::Claim;
+use crate::operations::volumes::source::newest_copies;
 use crate::plan::executor::refusal;
 use crate::plan::loss::LossKind;
 use crate::{Code, Error, Result};
@@ -170,7 +171,7 @@ impl<'a> Planner<'a> {
         for kept in kept {
             let own = self.copies_of(name, kept.id);
             // A board may have yet to report that it has lost its copy.
-            let newest = [kept.current & own, kept.boards & own];
+            let newest = [newest_copies(kept, &self.disks) & own, kept.boards & own];
             complete = complete | newest.into_iter().find(|it| !it.is_empty()).unwrap_or(own);
             (copies, recorded) = (copies | own, recorded | kept.boards);
         }

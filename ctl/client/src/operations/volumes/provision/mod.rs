@@ -1,8 +1,8 @@
 //! Compares guests' configured volumes with the cluster state, and uploads the contents that the boards cannot make.
 //!
 //! The cluster state says which volume a name stands for, and which of its copies are complete. The boards create the
-//! [`blank`] volumes and all further copies. Their disks are asked only for free space, for sizes, and for what the state
-//! cannot know.
+//! [`blank`] volumes and all further copies. Their disks are asked only for free space, for sizes, and for what the
+//! state cannot know.
 //!
 //! The [`planner`] changes nothing, and [`types`] has its input and its result. It plans the volumes that a guest has
 //! in [`present`], and the [`gained`] ones in the place that [`placement`] chooses. [`conflicts`] refuses what is
