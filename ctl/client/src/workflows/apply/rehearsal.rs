@@ -34,7 +34,6 @@ pub fn rehearsed(
         plan,
         wanted,
         handovers,
-
         restart,
     };
     rehearsal.schedule(found)
@@ -79,7 +78,6 @@ impl Rehearsal<'_> {
         self.check_handovers(change, pending)?;
         let mut copy = self.clone();
         copy.make(change)?;
-
         *self = copy;
         Ok(())
     }
