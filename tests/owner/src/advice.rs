@@ -180,7 +180,7 @@ impl Owner {
             })?;
             self.oracle.allow_what_boards_have(guest, &after.boards);
         }
-        self.tidy_up_after(advice, guest);
+        self.tidy_up_after(advice, guest, outcome.is_ok());
         match outcome {
             Ok(_) => {
                 rack::sleep(EFFECT);
@@ -286,13 +286,15 @@ impl Owner {
     }
 
     /// Does what the command's answer asks of the owner.
-    fn tidy_up_after(&mut self, advice: &Advice, guest: Option<&Guest>) {
+    fn tidy_up_after(&mut self, advice: &Advice, guest: Option<&Guest>, has_succeeded: bool) {
         let subject = advice.subject.as_deref().unwrap_or_default();
         match (advice.action, guest) {
             (ActionId::GuestDelete, Some(guest)) if Facts::read().guest(subject).is_none() => {
                 folder::remove("guest", &guest.name);
             }
-            (ActionId::VolumeCopies, Some(guest)) => data::note_copies(&guest.name),
+            (ActionId::VolumeCopies, Some(guest)) if has_succeeded => {
+                data::note_copies(&guest.name)
+            }
             (ActionId::BoardRemove, _) => {
                 board_number(subject)
                     .into_iter()
