@@ -145,6 +145,31 @@ fn a_copy_that_is_wanted_again_is_not_deleted() {
 }
 
 #[test]
+fn a_kept_volume_is_outdated_once_a_copy_that_may_have_been_newer_is_gone() {
+    let (one, other) = (BoardSet::of(SOURCE), BoardSet::of(DESTINATION));
+    // The complete copies, and whether the volume is outdated once the first copy is lost, or else deleted.
+    for (current, expected) in [
+        (one, [true, true]),
+        (other, [false, false]),
+        (one | other, [false, false]),
+        (BoardSet(0), [true, false]),
+    ] {
+        let are_outdated = [false, true].map(|is_deleted| {
+            let (mut scene, id) = Scene::with_kept_volume();
+            scene.0.detached[0].current = current;
+            if is_deleted {
+                scene.delete(id, one);
+            }
+            scene.confirm(SOURCE, id);
+            assert_eq!(scene.roles(id)[1], CopyRole::Kept);
+            assert_eq!(reread(&scene.0), scene.0);
+            scene.0.kept_volumes().any(DetachedVolume::is_outdated)
+        });
+        assert_eq!(are_outdated, expected, "{current:?}");
+    }
+}
+
+#[test]
 fn a_reform_deletes_nothing() {
     let (mut scene, id) = Scene::with_kept_volume();
     scene.record("spare", 7);

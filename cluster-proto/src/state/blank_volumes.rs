@@ -9,7 +9,6 @@ use super::guest::Revision;
 use super::records::{Denied, Phase};
 use super::volumes::{VOLUME_MIB_MAX, Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
-use crate::values::devices::MAX_GUEST_DISKS;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The blank volumes of a guest's present and pending definitions.
@@ -74,12 +73,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Result<u16, Denied> {
         self.guest_at(id, expected)?;
         self.board(board).ok_or(Denied::Unknown)?;
-        for at in 0..2 * MAX_GUEST_DISKS {
-            let volume = self.blank_volumes(id).nth(at);
-            if let Some((volume, complete)) = volume.map(|it| (it.id, it.complete_on.boards())) {
-                self.set_complete(volume, complete | BoardSet::of(board));
-            }
-        }
+        self.change_complete(id, |_, volume| {
+            (volume.is_blank).then(|| volume.complete_on.boards() | BoardSet::of(board))
+        });
         Ok(id.0)
     }
 

@@ -74,7 +74,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             guest.settings.allowed.set(board, false);
         }
         self.images.remove_holder(board);
-        self.forget_copies(BoardSet::of(board), |_| true);
+        self.lose_copies(BoardSet::of(board), |_| true);
         self.boards[board.at()] = None;
         Ok(NO_NUMBER)
     }

@@ -11,7 +11,6 @@ use super::protection::Protection;
 use super::records::{Denied, Name, Phase, Wanted};
 use super::replicas::{ReplicaRequest, Replicas};
 use super::start_order::dependency_list;
-use super::volumes::{Volume, VolumeKind};
 use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::wire::codec::record;
 
@@ -150,13 +149,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !protection.suits(definition) {
             return Err(Denied::LocalVolume);
         }
-        // Two disks may read one local volume.
-        let is_shareable = |it: &Volume| it.kind == VolumeKind::Local && it.read_only;
         for (at, volume) in definition.volumes.iter().enumerate() {
             let mut earlier = definition.volumes[..at].iter();
-            if earlier
-                .any(|it| it.name == volume.name && !(is_shareable(it) && is_shareable(volume)))
-            {
+            if earlier.any(|it| it.name == volume.name && !it.can_share_with(volume)) {
                 return Err(Denied::Taken);
             }
         }

@@ -22,6 +22,8 @@ choice! {
         Deleted = 1,
         /// The same, except where it has a snapshot.
         DeletedUnlessSnapshot = 2,
+        /// It is kept, but a copy that may have been newer than the remaining ones is gone.
+        KeptOutdated = 3,
     }
 }
 
@@ -45,7 +47,13 @@ impl DetachedVolume {
     /// True unless it is being deleted.
     #[must_use]
     pub fn is_kept(&self) -> bool {
-        self.fate == VolumeFate::Kept
+        matches!(self.fate, VolumeFate::Kept | VolumeFate::KeptOutdated)
+    }
+
+    /// True if a guest may get old data from any of its copies.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.fate == VolumeFate::KeptOutdated
     }
 
     /// The boards that may have all of its data.
@@ -137,7 +145,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 .detached
                 .iter()
                 .any(|it| it.id == *id && is_deleted(it));
-            self.forget_copies(board, |it| it.id == *id && it.is_kept() != ends_deletion);
+            self.lose_copies(board, |it| it.id == *id && it.is_kept() != ends_deletion);
         }
         NO_NUMBER
     }
@@ -151,14 +159,29 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         });
     }
 
-    /// Takes `boards` out of the records that `is_meant` selects, and drops those that have no board left.
-    pub(super) fn forget_copies(
+    /// Like [`forget_copies`](Self::forget_copies), for copies that nobody has chosen to give up. If it is unknown which
+    /// copies of a kept volume are complete, each of those may have been the only one.
+    pub(super) fn lose_copies(
         &mut self,
         boards: BoardSet,
         is_meant: impl Fn(&DetachedVolume) -> bool,
     ) {
+        for record in self.detached.iter_mut().filter(|it| is_meant(it)) {
+            if record.is_kept() && record.current.is_empty() && !(record.boards & boards).is_empty()
+            {
+                record.fate = VolumeFate::KeptOutdated;
+            }
+        }
+        self.forget_copies(boards, is_meant);
+    }
+
+    /// Takes `boards` out of the records that `is_meant` selects, and drops those that have no board left.
+    fn forget_copies(&mut self, boards: BoardSet, is_meant: impl Fn(&DetachedVolume) -> bool) {
         self.detached.retain_mut(|it| {
             if is_meant(it) {
+                if it.is_kept() && boards.covers(it.newest()) {
+                    it.fate = VolumeFate::KeptOutdated;
+                }
                 (it.boards, it.current) = (it.boards - boards, it.current - boards);
             }
             !it.boards.is_empty()
@@ -175,16 +198,23 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             let Some(volume) = volumes.nth(at) else {
                 break;
             };
-            let boards = self.boards_of(volume);
+            let known = self.current_copies(volume, at < present);
+            let current = known.unwrap_or_default() & self.board_set();
+            let boards = self.boards_of(volume) | current;
             let record = DetachedVolume {
                 id: volume.id,
                 name: volume.name.clone(),
-                fate,
+                fate: match fate {
+                    VolumeFate::Kept if known.is_some() && current.is_empty() => {
+                        VolumeFate::KeptOutdated
+                    }
+                    _ => fate,
+                },
                 boards: match fate {
                     VolumeFate::Kept => boards,
                     _ => (boards | self.disks.pools) & self.board_set(),
                 },
-                current: self.current_copies(volume, at < present) & boards,
+                current,
             };
             drop(volumes);
             if self
@@ -197,13 +227,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// The boards that are known to have all data of a volume in its guest's present or pending definition.
-    pub(super) fn current_copies(&self, volume: &Volume, is_present: bool) -> BoardSet {
-        match (volume.kind, self.replicas(volume.guest)) {
-            (VolumeKind::Local, _) => BoardSet::of(volume.board),
-            _ if !is_present => volume.complete_on.boards(),
-            (_, Some(set)) if set.forced || !set.in_sync.is_empty() => self.with_data(volume.guest),
-            _ => BoardSet(0),
+    /// The boards that have all data of a volume in its guest's present or pending definition, if that is known.
+    pub(super) fn current_copies(&self, volume: &Volume, is_present: bool) -> Option<BoardSet> {
+        match volume.kind {
+            VolumeKind::Local => Some(BoardSet::of(volume.board)),
+            _ if !is_present || volume.is_blank => {
+                Some(volume.complete_on.boards()).filter(|it| !it.is_empty())
+            }
+            _ => (self.replicas(volume.guest)?.is_decided()).then(|| self.with_data(volume.guest)),
         }
     }
 

@@ -10,7 +10,6 @@ use super::records::Denied;
 use super::replicas::{ReplicaPlan, Replicas};
 use super::volumes::{CopyBoards, Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
-use crate::values::devices::MAX_GUEST_DISKS;
 
 /// How the blank volumes of a change count.
 #[derive(Clone, Copy, PartialEq)]
@@ -26,6 +25,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub fn gained_volumes(&self, id: GuestId) -> impl Iterator<Item = &Volume> {
         let pending = self.pending(id).into_iter();
         pending.flat_map(move |it| self.gained_by(id, it))
+    }
+
+    fn is_gained(&self, volume: &Volume) -> bool {
+        (self.gained_volumes(volume.guest)).any(|it| core::ptr::eq(it, volume))
     }
 
     fn gained_by<'a>(
@@ -71,11 +74,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The other guest that has yet to give up a volume which `next` adds to the guest `id`.
     #[must_use]
     pub fn former_user(&self, id: GuestId, next: &Definition) -> Option<GuestId> {
-        let is_shareable = |it: &Volume| it.kind == VolumeKind::Local && it.read_only;
         let is_added = |new: &&Volume| self.volumes_of(id).all(|it| it.id != new.id);
         next.stored().filter(is_added).find_map(|new| {
             let mut users = self.volumes().filter(|it| it.id == new.id);
-            let user = users.find(|it| !(is_shareable(it) && is_shareable(new)))?;
+            let user = users.find(|it| !it.can_share_with(new))?;
             Some(user.guest)
         })
     }
@@ -94,9 +96,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             _ if self.gained_by(id, next).next().is_none() => true,
             (Some(plan), _) => !(provided & plan.boards & self.joined_boards()).is_empty(),
             // The disks may choose any copy.
-            (None, Some(set)) if gains_data && set.in_sync.is_empty() && !set.forced => {
-                provided.covers(set.boards)
-            }
+            (None, Some(set)) if gains_data && !set.is_decided() => provided.covers(set.boards),
             _ => !(provided & self.with_data(id)).is_empty(),
         }
     }
@@ -218,7 +218,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 .volumes()
                 .find(|it| it.id == volume.id && it.guest != id);
             let heir = heir.filter(|_| volume.is_joining).map(|it| it.guest);
-            let (volume, complete) = (volume.id, self.current_copies(volume, true));
+            let complete = self.current_copies(volume, true).unwrap_or_default();
+            let volume = volume.id;
             self.set_complete(volume, complete);
             let unused = heir
                 .and_then(|it| self.replicas(it))
@@ -233,18 +234,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Notes that a guest's replica on `board` is back in sync. That says nothing about the volumes which the guest is
     /// to get, and the board may have an old disk. Its copies of those count only if there are no others.
     pub(super) fn doubt_returned_copies(&mut self, id: GuestId, board: BoardId) {
-        for at in 0..MAX_GUEST_DISKS {
-            let volume = self
-                .gained_volumes(id)
-                .nth(at)
-                .filter(|it| !it.is_blank && !it.is_upload);
-            let others = volume.map(|it| (it.id, it.complete_on.boards().without(board)));
-            if let Some((volume, others)) =
-                others.filter(|it| !(it.1 & self.in_sync(id)).is_empty())
-            {
-                self.set_complete(volume, others);
-            }
-        }
+        self.change_complete(id, |state, volume| {
+            let others = volume.complete_on.boards().without(board);
+            let has_old_data = state.is_gained(volume) && !volume.is_blank && !volume.is_upload;
+            (has_old_data && !(others & state.in_sync(id)).is_empty()).then_some(others)
+        });
     }
 
     /// Records the complete copies of a volume that guests get at their next start.
@@ -265,12 +259,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn record_missing(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
         self.board(board).ok_or(Denied::Unknown)?;
         self.pending(id).ok_or(Denied::Unknown)?;
-        for at in 0..MAX_GUEST_DISKS {
-            let volume = self.gained_volumes(id).nth(at);
-            if let Some((volume, complete)) = volume.map(|it| (it.id, it.complete_on.boards())) {
-                self.set_complete(volume, complete.without(board));
-            }
-        }
+        self.change_complete(id, |state, volume| {
+            (state.is_gained(volume)).then(|| volume.complete_on.boards().without(board))
+        });
         Ok(id.0)
     }
 

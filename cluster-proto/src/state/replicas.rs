@@ -117,6 +117,12 @@ impl Replicas {
         }
     }
 
+    /// True if the cluster state says which copies count. Otherwise only the disks' marks can tell.
+    #[must_use]
+    pub fn is_decided(&self) -> bool {
+        self.forced || !self.in_sync.is_empty()
+    }
+
     /// The replica on a board, if it is in step.
     #[must_use]
     pub fn on(&self, board: BoardId) -> Option<&Replica> {
@@ -346,8 +352,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn has_data_on(&self, id: GuestId, board: BoardId) -> bool {
         self.replicas(id).is_none_or(|it| {
-            let is_decided = it.forced || !it.in_sync.is_empty();
-            self.set_has_data_on(it, board) && (is_decided || self.has_joining_volumes(id, board))
+            self.set_has_data_on(it, board)
+                && (it.is_decided() || self.has_joining_volumes(id, board))
         })
     }
 

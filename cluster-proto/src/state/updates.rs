@@ -204,7 +204,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         );
         let replicas = self.inherited_set(id, next, pending.replicas, provided);
         self.mark_joining(id, next);
-        for volume in &mut next.volumes {
+        for volume in next.volumes.iter_mut().filter(|it| it.is_upload) {
             volume.is_upload = false;
             self.update_volume(volume.id, |it| it.is_upload = false);
         }

@@ -44,8 +44,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// The newest kept volume of this name that has a copy on one of `boards`.
-    #[must_use]
-    pub fn kept_on(&self, name: &str, boards: BoardSet) -> Option<&DetachedVolume> {
+    fn kept_on(&self, name: &str, boards: BoardSet) -> Option<&DetachedVolume> {
         let mut kept = self.kept_volumes().rev();
         kept.find(|it| it.name == name && !(it.boards & boards).is_empty())
     }
@@ -92,12 +91,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .iter()
             .filter(|it| it.id == id && it.name == name)
         {
-            role = match (record.fate, record.boards.has(board)) {
-                (VolumeFate::Kept, true) => return CopyRole::Kept,
-                (VolumeFate::Kept, false) if role == CopyRole::Foreign => CopyRole::Former,
+            role = match (record.is_kept(), record.boards.has(board)) {
+                (true, true) => return CopyRole::Kept,
+                (true, false) if role == CopyRole::Foreign => CopyRole::Former,
                 (_, false) => role,
-                (fate, true) => CopyRole::Deleted {
-                    unless_snapshot: fate == VolumeFate::DeletedUnlessSnapshot,
+                (false, true) => CopyRole::Deleted {
+                    unless_snapshot: record.fate == VolumeFate::DeletedUnlessSnapshot,
                 },
             };
         }

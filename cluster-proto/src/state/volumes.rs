@@ -99,6 +99,13 @@ impl Volume {
         self.kind != VolumeKind::Ephemeral
     }
 
+    /// True if both disks can have one volume: a local one that they only read.
+    pub(super) fn can_share_with(&self, other: &Self) -> bool {
+        [self, other]
+            .iter()
+            .all(|it| it.kind == VolumeKind::Local && it.read_only)
+    }
+
     /// True if a guest would get the same disk from both.
     #[must_use]
     pub fn is_same_disk(&self, other: &Self) -> bool {
@@ -289,6 +296,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let volumes = self.all_volumes().filter(|it| it.id == id);
         let boards = volumes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
         self.update_volume(id, |it| it.complete_on = CopyBoards::new(complete & boards));
+    }
+
+    /// Changes the complete copies of a guest's volumes. `change` returns the new ones, or `None` to leave a volume
+    /// alone.
+    pub(super) fn change_complete(
+        &mut self,
+        id: GuestId,
+        change: impl Fn(&Self, &Volume) -> Option<BoardSet>,
+    ) {
+        for at in 0..2 * MAX_GUEST_DISKS {
+            let volume = self.definitions_of(id).flat_map(|it| it.stored()).nth(at);
+            let Some(volume) = volume else { break };
+            if let Some(complete) = change(self, volume) {
+                self.set_complete(volume.id, complete);
+            }
+        }
     }
 
     pub(super) fn volumes_mut(&mut self) -> impl Iterator<Item = &mut Volume> {

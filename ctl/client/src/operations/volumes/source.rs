@@ -29,6 +29,12 @@ pub fn newest_copies(kept: &DetachedVolume, disks: &[(BoardId, Disk)]) -> BoardS
     kept.newest() | later.map(|it| it.0).collect()
 }
 
+/// True if a copy of a kept volume is gone that may have been newer than those on the `remaining` boards. Its board may
+/// have yet to report that.
+pub fn may_be_outdated(kept: &DetachedVolume, remaining: BoardSet) -> bool {
+    kept.is_outdated() || (kept.current & remaining).is_empty() && !remaining.covers(kept.newest())
+}
+
 /// Returns the copies that hold the volume's current data: at least one, and all with the same contents. `disks` are
 /// those of the boards that answer, and `named` are the boards that the user has asked for.
 pub fn choose(
@@ -100,7 +106,7 @@ pub fn choose(
     let set = replicas(view, name, first)
         .filter(|_| is_attached)
         .map(|it| it.1);
-    if let Some(set) = set.filter(|it| it.in_sync.is_empty() && !it.forced) {
+    if let Some(set) = set.filter(|it| !it.is_decided()) {
         // Only the disks know which copy is the newest, unless the guest has never run.
         let is_new = |board| {
             let disk = disks.iter().find(|it| it.0 == board);
@@ -119,6 +125,14 @@ pub fn choose(
                  or choose one by --board"
             )));
         }
+    } else if kept
+        .iter()
+        .any(|it| it.id == found[0].id && it.is_outdated())
+    {
+        warn(format!(
+            "the volume {name} on {} may be outdated: a copy that may have been newer is gone",
+            names(&boards)
+        ));
     }
     let are_in_sync = set.is_some_and(|set| boards.iter().all(|it| set.on(*it).is_some()));
     // Versions also show what was done to a disk while its board was off.

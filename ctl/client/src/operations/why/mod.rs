@@ -313,8 +313,7 @@ fn explain_with_spare(
     let judged = view.state.boards().filter_map(|(at, _)| {
         let verdict = why.verdicts.get(at.at())?;
         let fits = matches!(verdict, Verdict::Fits { .. });
-        let is_unknown =
-            (view.state.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
+        let is_unknown = (view.state.replicas(id)).is_some_and(|it| !it.is_decided());
         let mut text = match verdict {
             Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
             Verdict::NoReplica(_) if let Some(why) = replicas::unverified(view, id, at) => {

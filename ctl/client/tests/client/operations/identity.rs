@@ -273,3 +273,26 @@ fn a_kept_volume_whose_disk_has_lost_it_is_forgotten() {
     }
     assert!(client.view().unwrap().state.detached.is_empty());
 }
+
+#[test]
+fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.power(ALPHA, false);
+    rig.wait_seconds(20);
+    rig.boards(|it| it.write("db", 0, b"last"));
+    delete_db(&rig, &mut client);
+    rig.power(ALPHA, true);
+    rig.wait_seconds(20);
+    rig.boards(|it| it.delete(BETA, "data"));
+    // Before the board has reported its loss, and afterwards.
+    for seconds in [0, 3] {
+        rig.wait_seconds(seconds);
+        let plan = plan_apply(&mut client, request!()).unwrap();
+        let [loss] = &plan.preview().destroys[..] else {
+            panic!("{:?}", plan.preview());
+        };
+        assert!(loss.contains("on alpha may be outdated"), "{loss:?}");
+    }
+    apply(&mut client, false).unwrap();
+    assert_eq!(rig.read_db(), b"mine");
+}

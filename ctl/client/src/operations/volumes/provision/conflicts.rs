@@ -149,37 +149,23 @@ impl Planner<'_> {
         boards: BoardSet,
     ) -> Result<()> {
         let away = self.silent(kept.newest());
-        let is_all_away = away == kept.newest();
-        if away.is_empty() || !is_all_away && (kept.boards & boards).is_empty() {
+        if away.is_empty() || away != kept.newest() && (kept.boards & boards).is_empty() {
             return Ok(());
         }
-        // Without its newest copies the others would pass for the volume.
-        let given_up = if is_all_away { kept.boards } else { away };
-        Err(self.kept_away(volume, away, given_up))
+        Err(self.kept_away(volume, away))
     }
 
-    /// The refusal of a kept volume that has copies on boards which are `away`. It advises to remove those `given_up`.
-    pub(super) fn kept_away(
-        &self,
-        volume: &Configured,
-        away: BoardSet,
-        given_up: BoardSet,
-    ) -> Error {
+    /// The refusal of a kept volume that has copies on boards which are `away`.
+    pub(super) fn kept_away(&self, volume: &Configured, away: BoardSet) -> Error {
         let name = &volume.name;
-        let mut why = text!(
+        let why = text!(
             "guest {} would get the volume {name}, which is kept on {}. That board does not answer, or has no disk \
              with volumes: bring it back, or choose another `volume`. If it is gone for good, give up what it has, \
              which may be the newest data: `hearth volume remove {name} --board {}`",
             volume.guest,
             board_names(self.view, away),
-            name_list(self.view, &Vec::from_iter(given_up.iter())).join(",")
+            name_list(self.view, &Vec::from_iter(away.iter())).join(",")
         );
-        if let Some(board) = (given_up - away).iter().next() {
-            let board = self.view.board_name(board);
-            why += &text!(
-                ". First save the copy that is left, with `hearth volume export {name} FILE --board {board}`"
-            );
-        }
         refusal(Code::Unreachable, why)
     }
 

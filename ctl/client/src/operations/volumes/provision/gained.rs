@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster_proto::ids::{BoardId, BoardSet, VolumeId};
 use cluster_proto::state::types::{DetachedVolume, Volume, VolumeKind};
+use storage::VolumeName;
 
 use super::missing::Origin;
 use super::planner::Planner;
@@ -12,7 +13,7 @@ use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, undecided};
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::identity::Claim;
-use crate::operations::volumes::source::newest_copies;
+use crate::operations::volumes::source::{may_be_outdated, newest_copies};
 use crate::plan::executor::refusal;
 use crate::plan::loss::LossKind;
 use crate::{Code, Error, Result};
@@ -139,12 +140,7 @@ impl<'a> Planner<'a> {
             self.require_identical(volume, complete)?;
             self.note_existing(volume, complete);
             if complete != boards && !pending.is_upload && !volume.is_container_image() {
-                let others = board_names(self.view, boards - complete);
-                let text = format!(
-                    "a copy that {others} had may have been newer, and does not count any more"
-                );
-                let loss = self.loss(LossKind::Replica, name, complete, &text);
-                self.plan.add_loss(loss, false);
+                self.ask_about_lost_copy(name, complete);
             }
             self.plan.claims.push(Claim {
                 name: name.clone(),
@@ -172,7 +168,9 @@ impl<'a> Planner<'a> {
             let own = self.copies_of(name, kept.id);
             // A board may have yet to report that it has lost its copy.
             let newest = [newest_copies(kept, &self.disks) & own, kept.boards & own];
-            complete = complete | newest.into_iter().find(|it| !it.is_empty()).unwrap_or(own);
+            let newest = newest.into_iter().find(|it| !it.is_empty()).unwrap_or(own);
+            self.ask_if_outdated(volume, kept, newest);
+            complete = complete | newest;
             (copies, recorded) = (copies | own, recorded | kept.boards);
         }
         let complete = self.require_whole(volume, complete)?;
@@ -207,7 +205,7 @@ impl<'a> Planner<'a> {
         );
         if !absent.is_empty() && (is_pending || kept.len() > 1 || (replicas & complete).is_empty())
         {
-            return Err(self.kept_away(volume, absent, absent));
+            return Err(self.kept_away(volume, absent));
         }
         let copies = if is_split { copies & boards } else { copies };
         let claim = match kept {
@@ -229,6 +227,30 @@ impl<'a> Planner<'a> {
         self.plan.claims.extend(claim);
         self.note_source(volume, boards, Some(complete));
         self.check_size(volume, complete & boards, None)
+    }
+
+    /// Asks before a guest gets the `taken` copies of a kept volume, unless they are known to be its newest.
+    pub(super) fn ask_if_outdated(
+        &mut self,
+        volume: &Configured,
+        kept: &DetachedVolume,
+        taken: BoardSet,
+    ) {
+        let own = self.copies_of(&volume.name, kept.id);
+        let is_outdated = may_be_outdated(kept, own | self.silent(kept.boards))
+            || (newest_copies(kept, &self.disks) & taken).is_empty();
+        if is_outdated && !volume.is_container_image() {
+            self.ask_about_lost_copy(&volume.name, taken);
+        }
+    }
+
+    fn ask_about_lost_copy(&mut self, name: &VolumeName, taken: BoardSet) {
+        let text = format!(
+            "the data on {} may be outdated; a copy that may have been newer does not count any more",
+            board_names(self.view, taken)
+        );
+        let loss = self.loss(LossKind::Replica, name, taken, &text);
+        self.plan.add_loss(loss, false);
     }
 
     /// Plans a volume of which none of its `boards` that answer has a copy.

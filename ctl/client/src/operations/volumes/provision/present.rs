@@ -76,7 +76,13 @@ impl Planner<'_> {
             return Err(refusal(Code::Conflict, why));
         };
         match found.role {
-            VolumeRole::Attached | VolumeRole::Kept => {}
+            VolumeRole::Attached => {}
+            VolumeRole::Kept => {
+                let (state, id) = (&self.view.state, found.id);
+                for kept in state.kept_volumes().filter(|it| it.id == id) {
+                    self.ask_if_outdated(volume, kept, there);
+                }
+            }
             // It may be all that is left.
             VolumeRole::Former => self.plan.claims.push(Claim {
                 name: name.clone(),
@@ -215,7 +221,7 @@ impl Planner<'_> {
         let missing = boards - copies - silent;
         let set =
             (state.replicas(present.guest)).filter(|_| present.kind == VolumeKind::Replicated);
-        let is_decided = set.is_none_or(|it| it.forced || !it.in_sync.is_empty());
+        let is_decided = set.is_none_or(|it| it.is_decided());
         if !copies.is_empty() && (is_decided || missing.is_empty()) {
             return Ok(());
         }
