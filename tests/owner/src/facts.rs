@@ -51,6 +51,8 @@ pub struct Volume {
     pub drive: Drive,
     /// It holds nothing but [trails](crate::trail). A container's has a file system.
     pub has_trail: bool,
+    /// The size that its copies are to reach.
+    pub ordered_mib: usize,
 }
 
 impl Guest {
@@ -122,6 +124,7 @@ impl Facts {
                             volumes.push(Volume {
                                 name: volume.name.to_string(),
                                 drive: Drive::with_mac(mac, disk),
+                                ordered_mib: volume.size_mib as usize,
                                 has_trail: !state.is_container(id),
                             });
                         }

@@ -224,7 +224,14 @@ impl Oracle {
             for volume in &guest.volumes {
                 self.existing.insert(volume.name.clone(), volume.has_trail);
                 let mut boards = guest.boards.iter();
-                boards.try_for_each(|it| self.check_whole_copy(*it, &volume.name))?;
+                boards.try_for_each(|board| {
+                    let bytes = rack::with(|it| it.boards.size(*board, &volume.name));
+                    let has_grown = bytes.is_some_and(|it| it >> 20 >= volume.ordered_mib);
+                    Rule::RequestsKeepTheirWord.ensure(has_grown, || {
+                        format!("{volume:?} has {bytes:?} bytes on {}", BOARD_NAMES[*board])
+                    })?;
+                    self.check_whole_copy(*board, &volume.name)
+                })?;
             }
         }
         for name in self.kept_volumes(facts) {

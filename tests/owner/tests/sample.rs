@@ -7,9 +7,10 @@ use std::process::Command;
 /// 3 begins with a converted cluster. In 14 a guest is saved after a key rotation, while a board is off. In the next
 /// four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy beside a
 /// new one, or has old copies while its current one is away. In 7,120 a local volume gains copies beside a former one.
-/// In the last two, a running guest gains a volume that another one has replicated, and one whose complete copy is on
-/// an old card.
-const SEEDS: [u32; 13] = [
+/// In the next two, a running guest gains a volume that another one has replicated, and one whose complete copy is on
+/// an old card. In the last two, a guest gets a third copy just after its first start, and a board leaves whose kept
+/// volume has its other copy on an old card.
+const SEEDS: [u32; 15] = [
     3,
     5,
     6,
@@ -23,6 +24,8 @@ const SEEDS: [u32; 13] = [
     7_120,
     422_589_808,
     943_350_251,
+    793_795_132,
+    793_795_307,
 ];
 
 #[test]

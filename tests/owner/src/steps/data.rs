@@ -122,7 +122,10 @@ fn pick_growth(owner: &mut Owner, suits: fn(&Guest) -> bool) -> Outcome<(Guest, 
 fn expect_size(owner: &Owner, guest: &Guest, mib: usize) -> Outcome {
     owner.expect(&guest.name, "has grown", |it| {
         let has_grown = |board: &usize| size_on(*board, it.first_volume()) == Some(mib << 20);
-        owner.step.is_disturbed || owner.oracle.holders(it).iter().any(has_grown)
+        let holders = owner.oracle.holders(it);
+        // A board that is off grows its copy when it returns, which the check of whole volumes sees.
+        let is_ordered = holders.is_empty() && it.volumes[0].ordered_mib == mib;
+        owner.step.is_disturbed || is_ordered || holders.iter().any(has_grown)
     })
 }
 

@@ -71,6 +71,7 @@ fn create_by_file(owner: &mut Owner, name: &str) -> Outcome<bool> {
 /// Checks that a guest which has just booted reads its image, and then what it has written over that.
 fn expect_fresh_disk(owner: &mut Owner, name: &str, mac: Mac) -> Outcome {
     let disks = [Volume {
+        ordered_mib: 0,
         name: format!("{name}-disk"),
         drive: Drive::with_mac(mac, 0),
         has_trail: false,

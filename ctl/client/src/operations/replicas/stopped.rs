@@ -23,11 +23,18 @@ pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
         && candidates.any(|it| state.may_keep(id, it))
 }
 
-/// Returns a view once the guest no longer [awaits a keeper](awaits_keeper), or that has taken too long.
+/// Whether a guest has started on new volumes, and its owner is about to record their first in-sync set.
+fn awaits_first_set(view: &ClusterView, id: GuestId) -> bool {
+    let set = view.state.replicas(id).filter(|it| it.generation == 0);
+    view.is_owned(id) && set.is_some_and(|it| view.working(it.boards) == it.boards)
+}
+
+/// Returns a view once no board is about to establish which copies of the guest are current, or that has taken too
+/// long.
 pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<ClusterView> {
     wait_until(client, Some(DISK_WAIT), &mut |view| {
         let text = || text!("the boards verify the copies of {}", view.guest_name(id));
-        Vec::from_iter(awaits_keeper(view, id).then(text))
+        Vec::from_iter((awaits_keeper(view, id) || awaits_first_set(view, id)).then(text))
     })?;
     client.view()
 }

@@ -1,12 +1,13 @@
 //! Explains why a guest is not placed yet although nothing has failed: its volumes or their boards are missing.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
+use cluster_proto::state::readiness::{Readiness, VolumeWait, keeps_volumes, volume_wait};
 use cluster_proto::state::types::Manager;
 
-use super::fallback::incomplete_boards;
+use super::fallback::{boards_with, incomplete_boards};
 use super::undecided;
 use crate::cluster::words::listed;
+use crate::operations::guests::past_runs::has_run;
 use crate::{ClusterView, Phrase, Text};
 
 /// The cluster state does not know which boards have a foreign volume in place of a guest's.
@@ -47,7 +48,18 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<Text> 
             VolumeWait::Volume(board) => lacking.push(board),
         }
     }
-    Some(for_volumes(view, id, &lacking))
+    let mut why = for_volumes(view, id, &lacking);
+    // `apply` starts a guest from an unused copy only if it has never run.
+    let is_undecided = state.replicas(id).is_some_and(|it| !it.is_decided());
+    let unused = boards_with(view, id, Readiness::Unused).iter().next();
+    if let Some(board) = unused.filter(|_| is_undecided && has_run(state, id)) {
+        let (guest, board) = (view.guest_name(id), view.board_name(board));
+        why += &text!(
+            ". The copy on {board} has never been used. If no other is left, `hearth volume force {guest} --board \
+             {board}` starts the guest from it"
+        );
+    }
+    Some(why)
 }
 
 fn names(view: &ClusterView, boards: &[BoardId]) -> String {
@@ -161,7 +173,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> Text {
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::{Incarnation, Tenure};
-    use cluster_proto::state::readiness::{Readiness, VolumeReport};
+    use cluster_proto::state::readiness::VolumeReport;
     use cluster_proto::wire::note::Note;
 
     use super::*;
@@ -209,10 +221,9 @@ mod tests {
         ] {
             let text = trouble(&scene(readiness));
             let waits = format!("it waits for its volume: data is not on {boards} yet.");
-            assert!(
-                text.starts_with(&waits) && !text.contains("force"),
-                "{text}"
-            );
+            assert!(text.starts_with(&waits), "{text}");
+            let force = "`hearth volume force web --board alpha`";
+            assert_eq!(text.contains(force), readiness[0] == Unused, "{text}");
         }
         for readiness in [[Unused, Unused], [Missing, Ready]] {
             assert_eq!(before_placement(&scene(readiness).0, WEB), None);

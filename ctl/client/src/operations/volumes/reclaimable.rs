@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::CopyRole;
-use cluster_proto::state::types::Manager;
+use cluster_proto::state::types::{CopyRole, DetachedVolume, Manager};
 use hearth_pack::Size;
 
-use super::disks::{Disk, VolumeInfo};
+use super::disks::{Disk, VolumeInfo, disk_of, disks};
 use super::inventory::VolumeRole;
+use super::source::newest_copies;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::plan::loss::{Loss, LossKind};
-use crate::{Advice, ClusterView, Text};
+use crate::{Advice, Client, ClusterView, Result, Text};
 
 /// How many things a note names.
 const MAX_LISTED: usize = 3;
@@ -133,13 +133,33 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
 }
 
 /// The data that leaves the cluster with `board`: the kept volumes of which no other board is known to have all data,
-/// and the foreign ones on its `disk`.
-pub fn left_on(view: &ClusterView, board: BoardId, disk: Option<&Disk>) -> Vec<Loss> {
-    let volumes = || disk.into_iter().flat_map(|it| &it.volumes);
-    let kept = view
-        .state
-        .kept_volumes()
-        .filter(|it| it.newest().has(board) && it.current.without(board).is_empty());
+/// and the foreign ones on its disk.
+pub fn left_on(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Vec<Loss>> {
+    let disks = match view.answers(board) {
+        true => disks(client, view, &[])?,
+        false => Vec::new(),
+    };
+    let volumes = || {
+        disk_of(&disks, board)
+            .into_iter()
+            .flat_map(|it| &it.volumes)
+    };
+    let has_equal_elsewhere = |kept: &DetachedVolume| {
+        let own = volumes().find(|it| it.id == kept.id);
+        // Another board may have got an old disk since the cluster state counted its copy.
+        let has_equal = |other, own: &VolumeInfo| {
+            let mut copies = disk_of(&disks, other)
+                .into_iter()
+                .flat_map(|it| &it.volumes);
+            copies.any(|it| {
+                (it.id, it.version) == (own.id, own.version) && it.generation >= own.generation
+            })
+        };
+        let mut others = kept.current.without(board).iter();
+        others.any(|other| own.is_none_or(|own| has_equal(other, own)))
+    };
+    let kept = (view.state.kept_volumes())
+        .filter(|it| newest_copies(it, &disks).has(board) && !has_equal_elsewhere(it));
     let kept = kept.map(|kept| {
         let copy = volumes().find(|it| it.id == kept.id);
         ("kept", kept.name.as_str(), copy.map(|it| it.bytes))
@@ -157,5 +177,5 @@ pub fn left_on(view: &ClusterView, board: BoardId, disk: Option<&Disk>) -> Vec<L
         );
         Loss::new(LossKind::Volume, name, text).on(&board)
     };
-    kept.chain(foreign).map(loss).collect()
+    Ok(kept.chain(foreign).map(loss).collect())
 }

@@ -117,6 +117,11 @@ impl<'a> Prepared<'a> {
                 plan_volumes(client, &view, &configured, Scope::AllBut(staying), compared)?
             }
         };
+        for change in &changes {
+            if let Step::Dismiss { board } = change.step {
+                volumes.losses.extend(left_on(client, &view, board)?);
+            }
+        }
         if !request.restart {
             postpone_restarts(&view, &mut volumes, &mut changes);
         }
@@ -244,10 +249,7 @@ impl<'a> Prepared<'a> {
                 Step::DeleteService { .. } => remove(LossKind::Service),
                 Step::Replace { guest, .. } if self.request.restart => stopped.push(guest),
                 Step::Revise { guest } if self.stops(guest, name) => stopped.push(guest),
-                Step::Dismiss { board } => {
-                    losses.extend(left_on(&self.view, board, None));
-                    stopped.extend(self.waiting_for(board));
-                }
+                Step::Dismiss { board } => stopped.extend(self.waiting_for(board)),
                 _ => {}
             }
         }

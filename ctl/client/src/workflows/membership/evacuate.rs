@@ -10,7 +10,6 @@ use crate::operations::boards::drain::{removal_blockers, start_drain};
 use crate::operations::migrate::{MigrateRequest, plan_migrate};
 use crate::operations::replicas::{fallback, names_of};
 use crate::operations::volumes::copies::SecondCopy;
-use crate::operations::volumes::disks::disk;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::drop_replica::replica_loss;
 use crate::operations::volumes::reclaimable::left_on;
@@ -80,7 +79,7 @@ impl Evacuation {
             }
             volumes.extend(fate.map(|it| (guest, it)));
         }
-        losses.extend(left_on(view, board, disk(client, view, board)?.as_ref()));
+        losses.extend(left_on(client, view, board)?);
         let evacuation = Self {
             board,
             name,
