@@ -159,8 +159,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         });
     }
 
-    /// Like [`forget_copies`](Self::forget_copies), for copies that nobody has chosen to give up. If it is unknown which
-    /// copies of a kept volume are complete, each of those may have been the only one.
+    /// Like [`forget_copies`](Self::forget_copies), for copies that nobody has chosen to give up. Unless the complete
+    /// copies of a kept volume are known, each of those may have been the only one.
     pub(super) fn lose_copies(
         &mut self,
         boards: BoardSet,

@@ -26,11 +26,12 @@ pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
 /// Whether a guest has started on new volumes, and its owner is about to record their first in-sync set.
 fn awaits_first_set(view: &ClusterView, id: GuestId) -> bool {
     let set = view.state.replicas(id).filter(|it| it.generation == 0);
-    view.is_owned(id) && set.is_some_and(|it| view.working(it.boards) == it.boards)
+    view.leader.is_some()
+        && view.is_owned(id)
+        && set.is_some_and(|it| view.working(it.boards) == it.boards)
 }
 
-/// Returns a view once no board is about to establish which copies of the guest are current, or that has taken too
-/// long.
+/// Waits for a while if a board is about to establish which copies of the guest are current, and returns a view.
 pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<ClusterView> {
     wait_until(client, Some(DISK_WAIT), &mut |view| {
         let text = || text!("the boards verify the copies of {}", view.guest_name(id));

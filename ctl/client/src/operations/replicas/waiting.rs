@@ -50,9 +50,13 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<Text> 
     }
     let mut why = for_volumes(view, id, &lacking);
     // `apply` starts a guest from an unused copy only if it has never run.
-    let is_undecided = state.replicas(id).is_some_and(|it| !it.is_decided());
-    let unused = boards_with(view, id, Readiness::Unused).iter().next();
-    if let Some(board) = unused.filter(|_| is_undecided && has_run(state, id)) {
+    let set = state.replicas(id).filter(|it| !it.is_decided());
+    let have_all_answered = set.is_some_and(|it| view.working(it.boards) == it.boards);
+    let is_stuck =
+        have_all_answered && has_run(state, id) && state.blank_volumes(id).next().is_none();
+    let unused = boards_with(view, id, Readiness::Unused).iter();
+    let unused = unused.min_by_key(|it| set.is_none_or(|set| set.first != *it));
+    if let Some(board) = unused.filter(|_| is_stuck) {
         let (guest, board) = (view.guest_name(id), view.board_name(board));
         why += &text!(
             ". The copy on {board} has never been used. If no other is left, `hearth volume force {guest} --board \

@@ -196,7 +196,11 @@ fn growable_on(
         if (asked & all).is_empty() {
             continue;
         }
-        if all == asked {
+        // A pending change may give the volume further boards.
+        let same = view.state.all_volumes().filter(|it| it.id == volume.id);
+        let future = same.fold(all, |boards, it| boards | view.state.boards_of(it));
+        let has_all_copies = asked.covers(all) && future.covers(asked);
+        if has_all_copies {
             let volume = volume.id;
             order = Some(GrowthOrder { guest, volume, mib });
         }
@@ -204,7 +208,7 @@ fn growable_on(
             continue;
         }
         view.refuse_if_waiting(guest)?;
-        if all != asked {
+        if !has_all_copies {
             return Err(Code::InvalidRequest.error(format!(
                 "{} runs, so its copies grow together: give `--board {}`",
                 view.guest_name(guest),

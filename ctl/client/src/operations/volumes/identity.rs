@@ -87,21 +87,22 @@ impl NewCopies {
             None if is_filled => (self.boards, self.boards),
             None => (self.boards, BoardSet(0)),
         };
-        record(client, (&self.name, self.id), boards, current)
+        let fate = known.map_or(VolumeFate::Kept, |it| it.fate);
+        record(client, (&self.name, self.id, fate), boards, current)
     }
 }
 
 /// Records the copies of a kept volume, and those of them that have all its data. It does nothing once a guest uses it.
 pub fn record(
     client: &mut Client,
-    (name, id): (&VolumeName, VolumeId),
+    (name, id, fate): (&VolumeName, VolumeId, VolumeFate),
     boards: BoardSet,
     current: BoardSet,
 ) -> Result<()> {
     let volume = DetachedVolume {
         id,
         name: wire_name(name),
-        fate: VolumeFate::Kept,
+        fate,
         boards,
         current,
     };
@@ -200,7 +201,13 @@ impl Claim {
             })
         });
         let (boards, complete) = (self.boards - left, self.complete - left);
-        record(client, (&self.name, volume_id), boards | complete, complete).and(marked)
+        // The volume stays outdated in case its guest does not get it after all.
+        let mut outdated = view.state.kept_volumes().filter(|it| {
+            it.is_outdated() && it.name == self.name.as_str() && !(it.boards & boards).is_empty()
+        });
+        let fate = outdated.next().map_or(VolumeFate::Kept, |it| it.fate);
+        let volume = (&self.name, volume_id, fate);
+        record(client, volume, boards | complete, complete).and(marked)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{CopyRole, DetachedVolume, Manager};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::state::types::{CopyRole, DetachedVolume, Manager, Volume};
 use hearth_pack::Size;
 
 use super::disks::{Disk, VolumeInfo, disk_of, disks};
@@ -135,6 +135,16 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
 /// The data that leaves the cluster with `board`: the kept volumes of which no other board is known to have all data,
 /// and the foreign ones on its disk.
 pub fn left_on(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Vec<Loss>> {
+    left_on_one_of(client, view, board, (BoardSet::of(board), GuestSet::EMPTY))
+}
+
+/// The same if `board` is one of several that are `leaving`, while the `deleted` guests give up their volumes.
+pub fn left_on_one_of(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+    (leaving, deleted): (BoardSet, GuestSet),
+) -> Result<Vec<Loss>> {
     let disks = match view.answers(board) {
         true => disks(client, view, &[])?,
         false => Vec::new(),
@@ -152,17 +162,25 @@ pub fn left_on(client: &mut Client, view: &ClusterView, board: BoardId) -> Resul
                 .into_iter()
                 .flat_map(|it| &it.volumes);
             copies.any(|it| {
-                (it.id, it.version) == (own.id, own.version) && it.generation >= own.generation
+                let is_same = (it.version, it.generation) == (own.version, own.generation);
+                it.id == own.id && (is_same || it.generation > own.generation)
             })
         };
-        let mut others = kept.current.without(board).iter();
+        let mut others = (kept.current - leaving).iter();
         others.any(|other| own.is_none_or(|own| has_equal(other, own)))
     };
     let kept = (view.state.kept_volumes())
         .filter(|it| newest_copies(it, &disks).has(board) && !has_equal_elsewhere(it));
-    let kept = kept.map(|kept| {
-        let copy = volumes().find(|it| it.id == kept.id);
-        ("kept", kept.name.as_str(), copy.map(|it| it.bytes))
+    let is_last_copy = |volume: &&Volume| {
+        let complete = view.state.boards_of(volume) & view.state.with_data(volume.guest);
+        volume.is_stored() && complete.has(board) && leaving.covers(complete)
+    };
+    let released = deleted.iter().flat_map(|it| view.state.volumes_of(it));
+    let released = released.filter(is_last_copy).map(|it| (it.id, &it.name));
+    let kept = kept.map(|it| (it.id, &it.name)).chain(released);
+    let kept = kept.map(|(id, name)| {
+        let copy = volumes().find(|it| it.id == id);
+        ("kept", name.as_str(), copy.map(|it| it.bytes))
     });
     let foreign = volumes().filter(|it| it.role == VolumeRole::Foreign);
     let foreign = foreign.map(|it| ("foreign", it.name.as_str(), Some(it.bytes)));

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::state::types::VolumeFate;
 use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -287,7 +288,13 @@ impl Replacement {
         let mut kept = view
             .state
             .kept_volumes()
-            .filter(|it| it.boards.len() > 1 && is_replaced(it.id));
-        kept.try_for_each(|it| record(client, (name, it.id), it.boards, it.boards & boards))
+            .filter(|it| (it.boards.len() > 1 || it.is_outdated()) && is_replaced(it.id));
+        kept.try_for_each(|it| {
+            let fate = match boards.is_empty() {
+                true => it.fate,
+                false => VolumeFate::Kept,
+            };
+            record(client, (name, it.id, fate), it.boards, it.boards & boards)
+        })
     }
 }

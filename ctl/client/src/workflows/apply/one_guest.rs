@@ -133,9 +133,10 @@ impl GuestChanges {
     }
 
     /// What running the changes destroys.
-    pub fn losses(&self, view: &ClusterView) -> Option<Loss> {
+    pub fn losses(&self, view: &ClusterView) -> Vec<Loss> {
         let restarted = self.replaced(view).filter(|_| self.restart);
-        restarted.map(|it| Loss::memory(view, it))
+        let memory = restarted.map(|it| Loss::memory(view, it));
+        self.volumes.losses.iter().cloned().chain(memory).collect()
     }
 
     /// Makes the changes of an edit. If that fails, it removes the volumes that it has created for nothing.
@@ -268,7 +269,7 @@ fn further_volumes(
         return Ok(Provision::default());
     }
     let mut found = plan_volumes(client, view, &configured, Scope::Listed, &[])?;
-    if let Some(loss) = found.losses.first() {
+    if let Some(loss) = found.losses.iter().find(|it| !is_new(&it.subject)) {
         let why = text!(
             "the guest's copies are changing ({loss}): try again when `hearth status` says that all is well"
         );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::state::types::{Manager, Operation, Wanted};
 use hearth_common::source::Source;
 use hearth_pack as pack;
@@ -34,7 +34,7 @@ use crate::operations::volumes::provision::{
     Compared, Configured, Provision, Scope, UnboundGuests, create_missing, plan_volumes,
     refuse_unused_pools,
 };
-use crate::operations::volumes::reclaimable::left_on;
+use crate::operations::volumes::reclaimable::left_on_one_of;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::Effects;
 use crate::plan::loss::{Loss, LossKind};
@@ -117,10 +117,17 @@ impl<'a> Prepared<'a> {
                 plan_volumes(client, &view, &configured, Scope::AllBut(staying), compared)?
             }
         };
+        let (mut leaving, mut deleted) = (BoardSet(0), GuestSet::EMPTY);
         for change in &changes {
-            if let Step::Dismiss { board } = change.step {
-                volumes.losses.extend(left_on(client, &view, board)?);
+            match change.step {
+                Step::Dismiss { board } => leaving.set(board, true),
+                Step::Delete { guest } => deleted.set(guest, true),
+                _ => {}
             }
+        }
+        for board in leaving.iter() {
+            let left = left_on_one_of(client, &view, board, (leaving, deleted))?;
+            volumes.losses.extend(left);
         }
         if !request.restart {
             postpone_restarts(&view, &mut volumes, &mut changes);

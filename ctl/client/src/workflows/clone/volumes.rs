@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{JobTask, Origin};
+use cluster_proto::state::types::VolumeFate;
 use hearth_pack::container::{is_clone_of, is_image_volume};
 use storage::VolumeName;
 
@@ -186,7 +187,7 @@ impl VolumeClones {
             }
             record(
                 client,
-                (name, copies.id),
+                (name, copies.id, VolumeFate::Kept),
                 self.boards,
                 holders & self.boards,
             )?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
+use hearth_client::edit::plan_edit;
 use hearth_client::guests::lifecycle::{plan_delete, plan_delete_with_volumes};
 use hearth_client::volumes::{self, VolumeRole, plan_adopt, plan_export, plan_remove};
 use hearth_client::{Client, Code, Plan as _};
@@ -274,8 +275,8 @@ fn a_kept_volume_whose_disk_has_lost_it_is_forgotten() {
     assert!(client.view().unwrap().state.detached.is_empty());
 }
 
-#[test]
-fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost() {
+/// `data` is kept, and beta has just lost the only copy with its last write.
+fn with_outdated_volume() -> (Rig<RealBoards>, Client) {
     let (rig, mut client) = Rig::with_used_volume();
     rig.power(ALPHA, false);
     rig.wait_seconds(20);
@@ -284,6 +285,12 @@ fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost()
     rig.power(ALPHA, true);
     rig.wait_seconds(20);
     rig.boards(|it| it.delete(BETA, "data"));
+    (rig, client)
+}
+
+#[test]
+fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost() {
+    let (rig, mut client) = with_outdated_volume();
     // Before the board has reported its loss, and afterwards.
     for seconds in [0, 3] {
         rig.wait_seconds(seconds);
@@ -295,4 +302,35 @@ fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost()
     }
     apply(&mut client, false).unwrap();
     assert_eq!(rig.read_db(), b"mine");
+}
+
+#[test]
+fn an_edit_asks_before_it_adds_an_outdated_volume_unless_that_has_got_new_data() {
+    let (rig, mut client) = with_outdated_volume();
+    rig.edit("volume = 'data'", "volume = 'other'");
+    apply(&mut client, false).unwrap();
+    let losses = |client: &mut Client| {
+        let edit = json!({ "add_disk": { "volume": "data" } });
+        let plan = plan_edit(client, request!("guest": "db", "edit": edit));
+        plan.unwrap().preview().destroys.len()
+    };
+    assert_eq!(losses(&mut client), 1);
+    let request = request!("name": "data", "image": rig.path("seed.img"));
+    let plan = volumes::plan_import(&mut client, request).unwrap();
+    plan.execute(&mut client).unwrap();
+    assert_eq!(losses(&mut client), 0);
+}
+
+#[test]
+fn apply_names_the_volume_of_a_guest_that_goes_together_with_its_board() {
+    let rig = Rig::start();
+    let mut client = rig.connect();
+    let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();
+    let (without_guest, _) = text.split_once("[[guest]]\nname = 'files'").unwrap();
+    let gamma = "  { name = 'gamma', address = '10.7.0.3/24' },\n";
+    fs::write(rig.path("cluster.toml"), without_guest.replace(gamma, "")).unwrap();
+    let plan = plan_apply(&mut client, request!()).unwrap();
+    let losses = plan.preview().destroys.concat();
+    let loss = "volume store (1 MiB) leaves the cluster with gamma";
+    assert!(losses.contains(loss), "{losses}");
 }

@@ -13,6 +13,7 @@ use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, holds_image};
 use crate::operations::volumes::disks::VolumeRole;
 use crate::operations::volumes::identity::Claim;
+use crate::operations::volumes::source::newest_copies;
 use crate::plan::executor::refusal;
 use crate::plan::loss::{Loss, LossKind, SnapshotName, VolumeSize};
 use crate::{Code, Result};
@@ -80,6 +81,9 @@ impl Planner<'_> {
             VolumeRole::Kept => {
                 let (state, id) = (&self.view.state, found.id);
                 for kept in state.kept_volumes().filter(|it| it.id == id) {
+                    self.refuse_unreachable_kept(volume, kept, there)?;
+                    let newest = newest_copies(kept, &self.disks) & self.copies_of(name, id);
+                    self.require_identical(volume, newest)?;
                     self.ask_if_outdated(volume, kept, there);
                 }
             }
@@ -187,6 +191,13 @@ impl Planner<'_> {
             || !self.silent(boards).is_empty()
         {
             return Ok(BoardSet(0));
+        }
+        let state = &self.view.state;
+        for record in state.kept_volumes().filter(|it| it.name == name.as_str()) {
+            let taken = kept & self.copies_of(name, record.id);
+            if !taken.is_empty() {
+                self.ask_if_outdated(volume, record, taken);
+            }
         }
         let all = kept | boards & self.copies_of(name, present.id);
         // Replicas know which of them is the newest.
