@@ -22,6 +22,8 @@ pub struct Guest {
     pub is_wanted: bool,
     /// The board that runs it.
     pub owner: Option<usize>,
+    /// The board to which it migrates.
+    pub destination: Option<usize>,
     pub has_pending_changes: bool,
     pub is_container: bool,
     /// The first digits of the digest of its container's image.
@@ -152,6 +154,7 @@ impl Facts {
                         mac,
                         is_wanted: guest.wanted == Wanted::Running,
                         owner: numbers(owner.into_iter().collect()).pop(),
+                        destination: numbers(guest.moving.iter().map(|it| it.to).collect()).pop(),
                         has_pending_changes: state.pending(id).is_some(),
                         is_container: state.is_container(id),
                         image: image.map(|it| it.1.to_owned()),

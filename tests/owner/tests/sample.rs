@@ -8,9 +8,9 @@ use std::process::Command;
 /// four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy beside a
 /// new one, or has old copies while its current one is away. In 7,120 a local volume gains copies beside a former one.
 /// In the next two, a running guest gains a volume that another one has replicated, and one whose complete copy is on
-/// an old card. In the last two, a guest gets a third copy just after its first start, and a board leaves whose kept
-/// volume has its other copy on an old card.
-const SEEDS: [u32; 15] = [
+/// an old card. In the last three, a local volume grows while further copies are pending, a guest gets a third copy
+/// just after its first start, and a board leaves whose kept volume has its other copy on an old card.
+const SEEDS: [u32; 16] = [
     3,
     5,
     6,
@@ -24,6 +24,7 @@ const SEEDS: [u32; 15] = [
     7_120,
     422_589_808,
     943_350_251,
+    493_706_821,
     793_795_132,
     793_795_307,
 ];

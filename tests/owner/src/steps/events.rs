@@ -39,10 +39,11 @@ fn pick_victim(owner: &mut Owner, min_boards: usize) -> Outcome<usize> {
     owner.pick(boards)
 }
 
-/// The guests of a board that goes away reboot. So may all others, if it has the only vote.
+/// The guests of a board that goes away reboot, and so does one that has just been handed over to it. So may all
+/// others, if it has the only vote.
 fn allow_reboots_without(owner: &mut Owner, board: usize) {
     let is_only_voter = Facts::read().voters == [board];
-    owner.allow_reboots_if(|it| is_only_voter || it.owner == Some(board));
+    owner.allow_reboots_if(|it| is_only_voter || [it.owner, it.destination].contains(&Some(board)));
 }
 
 /// Begins a fault on a board that has none. The cluster may have another, or be busy with the last one.
