@@ -11,7 +11,7 @@ use crate::oracle::{IMAGE_STAMP, NO_STAMP, Rule, stamp_on};
 use crate::owner::{MAX_ADVICE_ROUNDS, Outcome, Owner};
 use crate::rack::{self, BOARD_NAMES};
 use crate::steps::{boards, data};
-use crate::terminal::Refusal;
+use crate::terminal::{Refusal, list};
 
 /// How long the owner gives a command to take effect, before turning to the next one.
 const EFFECT: Duration = Duration::from_secs(2);
@@ -202,17 +202,34 @@ impl Owner {
     /// The command without the program's name, with its blanks filled in. There is none if the sentence only mentions
     /// the command, or the owner knows no value for a blank.
     fn command_line(&mut self, advice: &Advice) -> Option<String> {
-        let mut words = Vec::from_iter(advice.command.split(' ').skip(1));
+        let mut words = Vec::from_iter(advice.command.split(' ').skip(1).map(String::from));
         for word in &mut words {
-            if advice.blanks.iter().any(|it| it == word) {
-                *word = self.value_for(advice, word)?;
+            if advice.blanks.contains(word) {
+                *word = match word.as_str() {
+                    "VOLUME" => self.volume_in_the_way(named_boards(&advice.command).pop()?)?,
+                    blank => self.value_for(advice, blank)?.into(),
+                };
             }
         }
         // A guest that has nowhere to go would keep the drain from ending.
         if advice.action == ActionId::Drain {
-            words.extend(["--timeout", "60"]);
+            words.extend(["--timeout", "60"].map(String::from));
         }
         Some(words.join(" ")).filter(|it| self.terminal.parse(it).is_ok())
+    }
+
+    /// The name of a guest's volume that `volume list` shows as foreign on a board.
+    pub fn volume_in_the_way(&mut self, board: usize) -> Option<String> {
+        let board = BOARD_NAMES[board];
+        let listed = self.terminal.ask("volume list").ok()?;
+        let is_attached = |name: &Value| {
+            let mut all = list(&listed["boards"]).flat_map(|it| list(&it["volumes"]));
+            all.any(|it| it["name"] == *name && it["role"] == "attached")
+        };
+        let disk = list(&listed["boards"]).find(|it| it["board"] == board)?;
+        let foreign = list(&disk["volumes"])
+            .find(|it| it["role"] == "foreign" && is_attached(&it["name"]))?;
+        foreign["name"].as_str().map(String::from)
     }
 
     /// The owner knows a template's file, a board whose current copy to force, and one whose old copy to remove.

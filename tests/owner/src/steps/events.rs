@@ -86,6 +86,16 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
     if owner.faults.iter().any(|it| it.is_untimely) {
         return Ok(());
     }
+    // An old card may have brought back a deleted namesake, which only the owner may remove.
+    for board in owner.usable_boards() {
+        while let Some(volume) = owner.volume_in_the_way(board) {
+            let line = format!("volume remove {volume} --board {}", BOARD_NAMES[board]);
+            if !owner.request(&line, true)? {
+                break;
+            }
+            rack::sleep(REBUILD);
+        }
+    }
     for guest in Facts::read().guests {
         // A second copy that was only a pending change cannot be made without the first.
         let had_copies = before.guest(&guest.name).is_some_and(|it| it.copies() > 1);

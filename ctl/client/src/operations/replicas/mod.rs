@@ -316,7 +316,8 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<Text> {
                 };
                 let why = obstacle_text(why);
                 text!(
-                    "{other} cannot keep a copy, since {why} ({export} saves that, and {remove} removes it)"
+                    "{other} cannot keep a copy, since {why} (`hearth volume list` shows that as foreign, {export} \
+                     saves it, and {remove} removes it)"
                 )
             }
             (Some(why), true) => {
