@@ -8,10 +8,10 @@ use std::process::Command;
 /// four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy beside a
 /// new one, or has old copies while its current one is away. In 7,120 a local volume gains copies beside a former one.
 /// In the next two, a running guest gains a volume that another one has replicated, and one whose complete copy is on
-/// an old card. In the last four, a local volume grows while further copies are pending, a guest gets a third copy just
-/// after its first start, a board leaves whose kept volume has its other copy on an old card, and an old card has a
-/// foreign namesake of one of a container's volumes.
-const SEEDS: [u32; 17] = [
+/// an old card. In the last five, a local volume grows while further copies are pending, a guest gets a third copy just
+/// after its first start, a board leaves whose kept volume has its other copy on an old card, an old card has a foreign
+/// namesake of one of a container's volumes, and a power cut loses an image that `apply` has just uploaded.
+const SEEDS: [u32; 18] = [
     3,
     5,
     6,
@@ -29,6 +29,7 @@ const SEEDS: [u32; 17] = [
     793_795_132,
     793_795_307,
     336_961_412,
+    39_563_765,
 ];
 
 #[test]

@@ -47,7 +47,11 @@ pub fn wait_for_uploads(client: &mut Client) {
 }
 
 fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
-    let view = client.view()?;
+    let (mut view, deadline) = (client.view()?, client.deadline(DISK_WAIT));
+    // After a power cut, boards show the guests that use the images only once a leader has committed their logs.
+    while view.leader.is_none() && !deadline.has_passed() && !client.pause(POLL_INTERVAL) {
+        view = client.view()?;
+    }
     let images = &mut client.unconfirmed_images;
     let used = Vec::from_iter(images.extract_if(.., |it| view.state.names_image(it)));
     // A later step of the same operation may yet use the others.

@@ -5,7 +5,7 @@ use hearth_pack as pack;
 use hearth_pack::{FoundImage, FullClusterState};
 
 use super::step::{Change, Step};
-use crate::cluster::pools::view_after_loading;
+use crate::cluster::pools::{view_after_loading, wait_for_uploads};
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::{is_durable, is_held};
 use crate::operations::load::load_configuration;
@@ -44,8 +44,21 @@ pub fn upload(client: &mut Client, plan: &pack::Plan, digest: &Digest) -> Result
 /// Uploads all lost images that this machine has.
 pub fn upload_lost(client: &mut Client) -> Result<()> {
     let (plan, _) = load_configuration(client)?;
+    upload_lost_of(client, &plan)
+}
+
+/// Waits until the client's uploads are in pools. It repeats those that a board loses first, as in a power cut.
+pub fn secure_uploads(client: &mut Client, plan: &pack::Plan) -> Result<()> {
+    if client.unconfirmed_images.is_empty() {
+        return Ok(());
+    }
+    wait_for_uploads(client);
+    upload_lost_of(client, plan)
+}
+
+fn upload_lost_of(client: &mut Client, plan: &pack::Plan) -> Result<()> {
     let now = view_after_loading(client)?.state;
-    replacements(client, &now, &plan)
+    replacements(client, &now, plan)
         .iter()
         .try_for_each(|it| upload_again(client, it))
 }

@@ -317,6 +317,7 @@ impl<'a> Prepared<'a> {
         {
             self.start_further_copies(executor.client)?;
         }
+        images::secure_uploads(executor.client, &self.plan)?;
         containers::cleanup::remove_unused(executor.client, &self.view.state);
         let healthy = match request.wait {
             true => executor.confirm_checks(&self.view.state),
