@@ -186,10 +186,11 @@ impl Owner {
                 rack::sleep(EFFECT);
                 return Ok(Followed::Done);
             }
-            // A trouble may name a command only for what its refusal says.
+            // A trouble may name a command only for what its refusal says, whose pieces may be alternatives.
             Err(refusal) if source == "status" => {
+                let before = self.troubles();
                 for advice in &refusal.advice {
-                    if self.follow(advice, &line)? == Followed::Done {
+                    if self.follow(advice, &line)? == Followed::Done && self.troubles() != before {
                         return Ok(Followed::Done);
                     }
                 }

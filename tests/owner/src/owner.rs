@@ -376,7 +376,7 @@ impl Owner {
     }
 
     fn wait_until_well(&mut self) -> Result<(), Violation> {
-        let started = rack::now();
+        let mut started = rack::now();
         let mut advice_at = ADVICE_INTERVAL;
         loop {
             let troubles = self.troubles();
@@ -393,6 +393,8 @@ impl Owner {
                 if let Err(Stop::Violation(violation)) = self.follow_status() {
                     return Err(violation);
                 }
+                // A command may wait for minutes on a guest that ignores it, which is not the cluster's slowness.
+                started = rack::now() - elapsed;
             }
             // Each question costs as much as several seconds of the boards' time.
             rack::sleep(Duration::from_secs(1) + elapsed / 2);
