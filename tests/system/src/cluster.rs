@@ -28,6 +28,7 @@ pub struct Cluster {
     folder: PathBuf,
     configuration: PathBuf,
     lab: String,
+    tool: PathBuf,
     slot: Rc<Slots>,
 }
 
@@ -64,6 +65,7 @@ impl Cluster {
             configuration: folder.join(configuration),
             folder,
             lab: format!("{}-{}", test.replace('_', "-"), std::process::id()),
+            tool: paths::tool(),
             slot,
         }
     }
@@ -125,9 +127,14 @@ impl Cluster {
         &self.lab
     }
 
+    /// Runs further commands with this program, such as an earlier release's `hearth`.
+    pub fn use_tool(&mut self, tool: PathBuf) {
+        self.tool = tool;
+    }
+
     /// A command, to be run.
     pub fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(paths::tool());
+        let mut command = Command::new(&self.tool);
         command
             .args(words)
             .current_dir(&self.folder)

@@ -2,6 +2,7 @@
 
 use std::env;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use hearth_client::server_guest::Installed;
@@ -12,6 +13,12 @@ use crate::{Cluster, paths};
 const ADDRESS: &str = "10.7.0.30";
 /// Names an image to take instead of building one.
 const ARCHIVE_VARIABLE: &str = "HEARTH_SERVER_ARCHIVE";
+
+/// Where today's image is, once it has been built.
+pub fn archive() -> PathBuf {
+    let built = || paths::project().join("target/package/hearth-server.tar");
+    env::var_os(ARCHIVE_VARIABLE).map_or_else(built, PathBuf::from)
+}
 
 /// Builds the image for [`ServerGuest::install`]. The first time, that needs this machine's network.
 ///
@@ -44,8 +51,15 @@ impl ServerGuest {
     /// # Panics
     /// If that fails.
     pub fn install(cluster: &Cluster, role: &str) -> Self {
-        let built = paths::project().join("target/package/hearth-server.tar");
-        let archive = env::var(ARCHIVE_VARIABLE).unwrap_or(built.display().to_string());
+        Self::install_from(cluster, &archive(), role)
+    }
+
+    /// The same with another image.
+    ///
+    /// # Panics
+    /// If that fails.
+    pub fn install_from(cluster: &Cluster, archive: &Path, role: &str) -> Self {
+        let archive = archive.display().to_string();
         let installed: Installed = cluster.query(&[
             "server",
             "install",

@@ -3,6 +3,8 @@
 mod d9584c5;
 mod r384702d;
 mod r657d8d4;
+mod rack;
+mod server_upgrade;
 mod shapes;
 mod site;
 mod upgrade;

@@ -1,9 +1,8 @@
-//! `hearth upgrade` takes boards that run 0.3.0's own image here, over the network. The test plays their loaders.
+//! `hearth upgrade` takes boards that run 0.3.0's own image here, over the network.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,43 +10,22 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::sd_card::CardStep;
 use cluster_proto::service::seal::Seal;
 use hearth_client::transport::{Transport, Wire};
-use hearth_client::upgrade::Upgraded;
 use hearth_client::{Client, ClusterConfig, Code, ConfigSource, Environment, WithCode as _};
 use hearth_lab::{Ask, LabWire};
 use system::cluster::BOARDS;
-use system::loader::Loader;
-use system::{Cluster, json, paths};
+use system::paths;
 
 use super::WITHIN;
+use super::rack::{Rack, UPGRADE_TIMEOUT, firmware};
 use super::site::{Site, are_stopped, becomes_well, finds};
 
 const SITE: Site = Site("384702d");
-/// The boot partition that `hearth flash` fills. Here it stands for 0.3.0's image and package.
-const EARLIER_PARTITION: usize = 2;
 /// Where a partition table has the first sector of the fourth partition, which holds the volumes.
 const VOLUMES_ENTRY: u64 = 446 + 3 * 16 + 8;
-/// What a board of 0.3.0 says before it restarts on trial.
-const TRIES: &str = "the next image is tried";
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(600);
-
-struct Rack {
-    cluster: Cluster,
-    /// How many of each board's trial boots have been played.
-    trials: [usize; 3],
-}
-
-fn firmware() -> String {
-    let file = paths::material("start4.elf");
-    file.parent().expect("a folder").display().to_string()
-}
-
 impl Rack {
     /// Puts the site's disks on SD cards, and runs 0.3.0 from those.
     fn start(test: &str) -> Self {
-        let rack = Self {
-            cluster: SITE.unpacked(test),
-            trials: [0; _],
-        };
+        let rack = Self::new(SITE.unpacked(test), &BOARDS);
         let mut lab = "[lab]\nsmp = 1\nmemory = 512\n".to_string();
         for board in BOARDS {
             rack.flash(board);
@@ -105,91 +83,6 @@ impl Rack {
         copy().expect("the SD card is written");
     }
 
-    fn loader<'a>(&'a self, board: &'a str) -> Loader<'a> {
-        Loader {
-            cluster: &self.cluster,
-            board,
-        }
-    }
-
-    /// Restarts a board from its SD card, on trial or not.
-    fn boot(&self, board: &str, tries: bool) {
-        let loader = self.loader(board);
-        if loader.sd_card().boots(tries) != EARLIER_PARTITION {
-            loader.boot(tries);
-            return;
-        }
-        self.load_earlier(board);
-        self.cluster.good(&[
-            "lab",
-            "restart",
-            board,
-            "--package",
-            &format!("{board}.cpio"),
-        ]);
-    }
-
-    /// Puts 0.3.0's image where the loader leaves a board's kernel. To today's lab it is just some kernel.
-    fn load_earlier(&self, board: &str) {
-        self.loader(board).set_boot_partition(EARLIER_PARTITION);
-        let image = paths::project().join("target/releases/384702d/hearth.img");
-        let kernel = self.cluster.folder().join(format!("{board}.kernel"));
-        fs::copy(image, kernel).expect("scripts/lib/release has built the image");
-    }
-
-    /// Boots the boards that have restarted themselves. `on_trial` may take a trial over, and then returns true.
-    fn play_loaders(&mut self, on_trial: impl Fn(&Self, &str) -> bool) {
-        let list = self.cluster.good(&["lab", "list"]);
-        for (at, board) in BOARDS.into_iter().enumerate() {
-            if list
-                .lines()
-                .any(|it| it.contains(board) && it.contains("turned itself off"))
-            {
-                let asked = self.cluster.log(board).matches(TRIES).count();
-                let tries = std::mem::replace(&mut self.trials[at], asked) < asked;
-                if !(tries && on_trial(self, board)) {
-                    self.boot(board, tries);
-                }
-            }
-        }
-    }
-
-    fn spawn_upgrade(&self) -> Child {
-        let image = paths::image().display().to_string();
-        let words = [
-            "upgrade",
-            "--yes",
-            "--json",
-            // These guests ignore their power buttons.
-            "--force-after=1",
-            "--image",
-            &image,
-            "--firmware",
-            &firmware(),
-        ];
-        let mut command = self.cluster.command(&words);
-        command
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("hearth started")
-    }
-
-    /// Runs the command to its end.
-    fn upgrade(&mut self, on_trial: impl Fn(&Self, &str) -> bool) -> Upgraded {
-        let mut tool = self.spawn_upgrade();
-        let has_ended = self.cluster.time().until(UPGRADE_TIMEOUT, || {
-            self.play_loaders(&on_trial);
-            tool.try_wait().expect("the tool").is_some()
-        });
-        if !has_ended {
-            tool.kill().expect("the tool is killed");
-        }
-        let output = tool.wait_with_output().expect("the tool has ended");
-        let report: Upgraded = json::parse(&output.stdout);
-        assert_eq!(output.status.success(), report.complete, "{report:?}");
-        report
-    }
-
     /// The last number that `count` was seen to write under 0.3.0. A console shows only its board's first guest, and no
     /// other counting guest runs on these two.
     fn last_write(&self) -> u64 {
@@ -213,10 +106,6 @@ impl Rack {
             .filter_map(of_board)
             .max()
             .unwrap_or(0)
-    }
-
-    fn has_kept(&self, board: &str) -> bool {
-        self.loader(board).sd_card().boots(false) != EARLIER_PARTITION
     }
 
     /// Waits until `count` has started so many times, and lets it write for a while.
