@@ -46,12 +46,23 @@ pub fn wait_for_uploads(client: &mut Client) {
     }
 }
 
-fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
-    let (mut view, deadline) = (client.view()?, client.deadline(DISK_WAIT));
-    // After a power cut, boards show the guests that use the images only once a leader has committed their logs.
-    while view.leader.is_none() && !deadline.has_passed() && !client.pause(POLL_INTERVAL) {
-        view = client.view()?;
+/// Returns a view that has the whole log, unless that takes too long. After a power cut, boards show an older state
+/// until a leader has committed theirs, in which no guest may need an upload.
+fn current_view(client: &mut Client) -> Result<ClusterView> {
+    let deadline = client.deadline(DISK_WAIT);
+    loop {
+        let view = client.view()?;
+        let source = view.report(view.source);
+        let is_current =
+            view.leader.is_some() && source.is_none_or(|it| it.status.last <= view.state.index);
+        if is_current || deadline.has_passed() || client.pause(POLL_INTERVAL) {
+            return Ok(view);
+        }
     }
+}
+
+fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
+    let view = current_view(client)?;
     let images = &mut client.unconfirmed_images;
     let used = Vec::from_iter(images.extract_if(.., |it| view.state.names_image(it)));
     // A later step of the same operation may yet use the others.
@@ -65,7 +76,7 @@ fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
 /// An image is in no pool, because the pools are full, the time has run out, or the wait was cancelled.
 pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> {
     client.unconfirmed_images.retain(|it| !digests.contains(it));
-    let (started, mut view, mut is_shown) = (client.stopwatch(), client.view()?, false);
+    let (started, mut view, mut is_shown) = (client.stopwatch(), current_view(client)?, false);
     // A board stores one image at a time, so any other may come first.
     let bytes: u64 = view.state.images.iter().map(|it| it.size).sum();
     let timeout = DISK_WAIT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
@@ -90,7 +101,7 @@ pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> 
                 if started.elapsed() >= QUIET_WAIT && !std::mem::replace(&mut is_shown, true) {
                     client.step("waiting for the boards to write the uploads to their pools");
                 }
-                view = client.view()?;
+                view = current_view(client)?;
                 continue;
             };
             if stored == 0 {
