@@ -228,7 +228,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// The boards that have all data of a volume in its guest's present or pending definition, if that is known.
-    pub(super) fn current_copies(&self, volume: &Volume, is_present: bool) -> Option<BoardSet> {
+    #[must_use]
+    pub fn current_copies(&self, volume: &Volume, is_present: bool) -> Option<BoardSet> {
         match volume.kind {
             VolumeKind::Local => Some(BoardSet::of(volume.board)),
             _ if !is_present || volume.is_blank => {

@@ -293,9 +293,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Records which of its boards have all of a volume.
     pub(super) fn set_complete(&mut self, id: VolumeId, complete: BoardSet) {
-        let volumes = self.all_volumes().filter(|it| it.id == id);
-        let boards = volumes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
+        let boards = self.present_and_future_boards(id);
         self.update_volume(id, |it| it.complete_on = CopyBoards::new(complete & boards));
+    }
+
+    /// The boards of a guest's volume, with those that a pending change gives it.
+    #[must_use]
+    pub fn present_and_future_boards(&self, id: VolumeId) -> BoardSet {
+        let volumes = self.all_volumes().filter(|it| it.id == id);
+        volumes.fold(BoardSet(0), |all, it| all | self.boards_of(it))
     }
 
     /// Changes the complete copies of a guest's volumes. `change` returns the new ones, or `None` to leave a volume

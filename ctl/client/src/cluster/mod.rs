@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 pub mod connection;
+pub(crate) mod images;
 pub mod key_guard;
 pub(crate) mod paths;
 pub(crate) mod pools;

@@ -12,6 +12,7 @@ use cluster_proto::state::types::{Digest, Image};
 use cluster_proto::wire::codec::whole;
 
 use super::wait::DISK_WAIT;
+use crate::cluster::images::{is_lost, upload_again};
 use crate::{Client, ClusterView, Code, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,53 +36,85 @@ pub fn disk_report(
     })
 }
 
-/// Waits for the client's uploads that guests have come to use. Those guests exist, so a failure is only a note.
-pub fn wait_for_uploads(client: &mut Client) {
-    if !client.unconfirmed_images.is_empty()
-        && let Err(error) = try_wait_for_uploads(client)
-    {
-        client.note(text!(
-            "a power cut could still lose the uploaded images: {error}"
-        ));
+/// Waits for the client's uploads that guests have come to use. Those guests exist, so a failed wait is only a note.
+///
+/// # Errors
+/// An upload is lost, and cannot be repeated.
+pub fn wait_for_uploads(client: &mut Client) -> Result<()> {
+    let uploads = Vec::from_iter(client.unconfirmed_images.keys().copied());
+    if uploads.is_empty() {
+        return Ok(());
     }
+    let Err(error) = try_wait_for_uploads(client) else {
+        return Ok(());
+    };
+    let has_lost_any = |view: ClusterView| uploads.iter().any(|it| is_lost(&view.state, it));
+    if client.view().is_ok_and(has_lost_any) {
+        return Err(error.map_message(|why| {
+            text!("the boards have lost an uploaded image: {why}. `hearth status` says what helps")
+        }));
+    }
+    client.note(text!(
+        "a power cut could still lose the uploaded images: {error}"
+    ));
+    Ok(())
 }
 
-/// Returns a view that has the whole log, unless that takes too long. After a power cut, boards show an older state
-/// until a leader has committed theirs, in which no guest may need an upload.
-fn current_view(client: &mut Client) -> Result<ClusterView> {
+/// Returns the first view that `is_ready` accepts, or the last one if that takes too long.
+fn view_when(
+    client: &mut Client,
+    is_ready: impl Fn(&mut Client, &ClusterView) -> Result<bool>,
+) -> Result<ClusterView> {
     let deadline = client.deadline(DISK_WAIT);
     loop {
         let view = client.view()?;
-        let source = view.report(view.source);
-        let is_current =
-            view.leader.is_some() && source.is_none_or(|it| it.status.last <= view.state.index);
-        if is_current || deadline.has_passed() || client.pause(POLL_INTERVAL) {
+        if is_ready(client, &view)? || deadline.has_passed() || client.pause(POLL_INTERVAL) {
             return Ok(view);
         }
     }
 }
 
-fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
-    let view = current_view(client)?;
-    let images = &mut client.unconfirmed_images;
-    let used = Vec::from_iter(images.extract_if(.., |it| view.state.names_image(it)));
-    // A later step of the same operation may yet use the others.
-    images.retain(|it| find(&view, it).is_some());
-    wait_until_stored(client, &used)
+/// In an older state, no guest may need an upload.
+fn current_view(client: &mut Client) -> Result<ClusterView> {
+    view_when(client, |_, view| Ok(view.is_current()))
 }
 
-/// Waits until these images are in [`IMAGE_COPIES`] pools, or in as many as can take them and confirm that.
+fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
+    let view = current_view(client)?;
+    let uploads = &mut client.unconfirmed_images;
+    // A later step of the same operation may yet use one that a board still has.
+    uploads.retain(|it, _| view.state.names_image(it) || find(&view, it).is_some());
+    let used = uploads.keys().filter(|it| view.state.names_image(it));
+    let used = Vec::from_iter(used.copied());
+    wait_from(client, view, &used)
+}
+
+/// Waits until these images are in [`IMAGE_COPIES`] pools, or in as many as can take them and confirm that. It repeats
+/// an upload of this client that is lost meanwhile.
 ///
 /// # Errors
 /// An image is in no pool, because the pools are full, the time has run out, or the wait was cancelled.
 pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> {
-    client.unconfirmed_images.retain(|it| !digests.contains(it));
-    let (started, mut view, mut is_shown) = (client.stopwatch(), current_view(client)?, false);
+    let view = current_view(client)?;
+    wait_from(client, view, digests)
+}
+
+fn wait_from(client: &mut Client, view: ClusterView, digests: &[Digest]) -> Result<()> {
+    let result = poll_pools(client, view, digests);
+    (client.unconfirmed_images).retain(|it, _| !digests.contains(it));
+    result
+}
+
+fn poll_pools(client: &mut Client, mut view: ClusterView, digests: &[Digest]) -> Result<()> {
+    let (started, mut is_shown) = (client.stopwatch(), false);
     // A board stores one image at a time, so any other may come first.
     let bytes: u64 = view.state.images.iter().map(|it| it.size).sum();
     let timeout = DISK_WAIT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
     for digest in digests {
         loop {
+            if started.elapsed() < timeout && repeat_lost_uploads(client, &view)? {
+                view = current_view(client)?;
+            }
             let Copies {
                 stored,
                 pending,
@@ -113,16 +146,19 @@ pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> 
     Ok(())
 }
 
+/// A board may lose an upload before it is in a pool, as in a power cut. Returns whether any was lost.
+fn repeat_lost_uploads(client: &mut Client, view: &ClusterView) -> Result<bool> {
+    let uploads = client.unconfirmed_images.iter();
+    let lost = uploads.filter(|it| is_lost(&view.state, it.0));
+    let lost = Vec::from_iter(lost.map(|it| it.1.clone()));
+    lost.iter().try_for_each(|it| upload_again(client, it))?;
+    Ok(!lost.is_empty())
+}
+
 /// Returns a view once the boards have read those of the guests' images that only their pools have, as after a power
 /// cut. Until then these would seem to be lost.
 pub fn view_after_loading(client: &mut Client) -> Result<ClusterView> {
-    let deadline = client.deadline(DISK_WAIT);
-    loop {
-        let view = client.view()?;
-        if !is_loading(client, &view)? || deadline.has_passed() || client.pause(POLL_INTERVAL) {
-            return Ok(view);
-        }
-    }
+    view_when(client, |client, view| Ok(!is_loading(client, view)?))
 }
 
 fn is_loading(client: &mut Client, view: &ClusterView) -> Result<bool> {

@@ -146,9 +146,8 @@ fn execute_with<S, R: Request<S>>(
         return request.cancelled(client, found);
     }
     approved.cover(client, &actual)?;
-    request
-        .run(client, found, &approved)
-        .inspect(|_| wait_for_uploads(client))
+    let output = request.run(client, found, &approved)?;
+    wait_for_uploads(client).map(|()| output)
 }
 
 /// Repeats the check in the middle of an execution.

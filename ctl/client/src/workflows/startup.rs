@@ -6,9 +6,9 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardSet, GuestId, GuestSet};
 use cluster_proto::state::types::{Digest, VolumeKind};
 
+use crate::cluster::images::is_held;
 use crate::cluster::wait::wait_asking;
 use crate::operations::boards::alerts::lost_disks;
-use crate::operations::guests::lost_images::is_held;
 use crate::operations::guests::stopping;
 use crate::operations::load::{load_configuration, record_pins};
 use crate::operations::protection::obstacles;
@@ -46,8 +46,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
             pending.extend(
                 lost_disks(client, view, view.state.board_set())
                     .into_iter()
-                    .flatten()
-                    .map(Text::from),
+                    .flatten(),
             );
         }
         Ok(pending)

@@ -116,6 +116,18 @@ impl ClusterView {
         joined.filter(|it| self.answers(*it)).collect()
     }
 
+    /// Whether its state has the whole log. After a power cut, boards show an older state until a leader has committed
+    /// theirs.
+    pub(crate) fn is_current(&self) -> bool {
+        let source = self.report(self.source);
+        self.leader.is_some() && source.is_none_or(|it| it.status.last <= self.state.index)
+    }
+
+    /// Whether all of `boards` are [working](Self::working).
+    pub(crate) fn are_working(&self, boards: BoardSet) -> bool {
+        self.working(boards) == boards
+    }
+
     /// What turns failover on again for `board`.
     pub(crate) fn how_to_arm(&self, board: BoardId) -> Advice {
         match self.state.disarmed {

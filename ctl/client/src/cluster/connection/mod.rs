@@ -15,7 +15,7 @@ mod search;
 mod time_of_day;
 mod view;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
@@ -100,7 +100,7 @@ pub struct Client {
     bulk: VecDeque<Vec<u8>>,
     pub(crate) images: hearth_pack::ImageStore,
     /// The uploads that are not yet known to be in a pool. A plan waits for them before it returns.
-    pub(crate) unconfirmed_images: BTreeSet<Digest>,
+    pub(crate) unconfirmed_images: BTreeMap<Digest, hearth_pack::FoundImage>,
     pub(super) guard: KeyGuard,
     key: FrameKey,
     /// Set in a client [for boards of 0.3.0](Self::for_earlier_release).
@@ -176,7 +176,7 @@ impl Client {
             messages: VecDeque::new(),
             bulk: VecDeque::new(),
             images: Default::default(),
-            unconfirmed_images: BTreeSet::new(),
+            unconfirmed_images: BTreeMap::new(),
             guard: KeyGuard::default(),
             key,
             translator: None,

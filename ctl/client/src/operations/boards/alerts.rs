@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::clock::rfc3339;
-use crate::{Client, ClusterView, Result, Text};
+use crate::{Advice, Client, ClusterView, Result, Text};
 
 /// An alert of a board.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -61,6 +61,14 @@ impl Alert {
         }
     }
 
+    /// Its text after the board's name, with the commands that it advises.
+    pub fn sentence(&self) -> Text {
+        let mut advice = Vec::from(possible_advice(&self.board));
+        advice.retain(|it| self.text.contains(&it.to_string()));
+        advice.sort_by_key(|it| self.text.find(&it.to_string()));
+        Text::from_parts(self.to_string(), advice)
+    }
+
     /// True if it says that its board cannot use its disk now.
     pub(crate) fn is_disk_lost(&self) -> bool {
         self.kind == "disk" && self.cleared.is_none()
@@ -70,6 +78,23 @@ impl Alert {
     pub(crate) fn restart_reason(&self) -> Option<&str> {
         self.kind.strip_prefix(alerts::RESTART_PREFIX)
     }
+}
+
+/// All that an alert of `board` can advise. Boards send words, some of which come from a disk, so no other command
+/// that they quote counts.
+fn possible_advice(board: &str) -> [Advice; 10] {
+    [
+        advice!("hearth board disks {board}"),
+        advice!("hearth board use-disk {board} DISK --adopt"),
+        advice!("hearth flash"),
+        advice!("hearth flash --update"),
+        advice!("hearth reform"),
+        advice!("hearth status"),
+        advice!("hearth upgrade"),
+        advice!("hearth volume check DISK"),
+        advice!("hearth volume convert DISK"),
+        advice!("hearth volume list"),
+    ]
 }
 
 impl fmt::Display for Alert {
@@ -88,10 +113,10 @@ pub(crate) fn lost_disks(
     client: &mut Client,
     view: &ClusterView,
     boards: BoardSet,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Text>> {
     let alerts = ask_each(client, view, boards)?;
     let lost = alerts.iter().filter(|it| it.is_disk_lost());
-    Ok(lost.map(Alert::to_string).collect())
+    Ok(lost.map(Alert::sentence).collect())
 }
 
 /// A sentence for each of these boards on which a resync waits for space to keep a diverged copy.
@@ -104,7 +129,7 @@ pub(crate) fn waiting_resyncs(
     let waiting = alerts
         .iter()
         .filter(|it| it.kind == "resync_waits" && it.cleared.is_none());
-    Ok(waiting.map(|it| it.to_string().into()).collect())
+    Ok(waiting.map(Alert::sentence).collect())
 }
 
 fn ask_each(client: &mut Client, view: &ClusterView, boards: BoardSet) -> Result<Vec<Alert>> {
@@ -153,6 +178,17 @@ mod tests {
     fn commands_name_the_board() {
         let alert = reported(alerts::Kind::Disk, None);
         assert_eq!(alert.text, "see `hearth board disks alpha`");
+        assert_eq!(
+            alert.sentence().advice(),
+            [advice!("hearth board disks {}", "alpha")]
+        );
+    }
+
+    #[test]
+    fn a_disks_own_words_are_no_advice() {
+        let mut alert = reported(alerts::Kind::Disk, None);
+        alert.text = "its USB disk `hearth guest delete db` is missing".into();
+        assert_eq!(alert.sentence().advice(), []);
     }
 
     #[test]

@@ -9,9 +9,9 @@ use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 
 use super::download::{fetch, fetch_available};
 use super::{digests, seed_of};
+use crate::cluster::images::is_held;
 use crate::cluster::standalone::{find_guest, is_independent};
 use crate::operations::containers;
-use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
 use crate::{Client, ClusterView, Result};
 

@@ -4,16 +4,9 @@ use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Digest, Manager, Phase};
 use hearth_pack::FullClusterState;
 
+use crate::cluster::images::is_held;
 use crate::operations::volumes::catalog::disk_report;
 use crate::{Client, ClusterView, Result, Text};
-
-/// Whether any board holds an image.
-pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
-    state
-        .images
-        .iter()
-        .any(|it| it.digest == *digest && !it.holders().is_empty())
-}
 
 /// Whether an image outlasts a power cut of all boards, provided that their pools have room for it.
 pub(crate) fn is_durable(view: &ClusterView, digest: &Digest) -> bool {

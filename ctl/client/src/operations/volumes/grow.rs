@@ -196,9 +196,7 @@ fn growable_on(
         if (asked & all).is_empty() {
             continue;
         }
-        // A pending change may give the volume further boards.
-        let same = view.state.all_volumes().filter(|it| it.id == volume.id);
-        let future = same.fold(all, |boards, it| boards | view.state.boards_of(it));
+        let future = view.state.present_and_future_boards(volume.id);
         let has_all_copies = asked.covers(all) && future.covers(asked);
         if has_all_copies {
             let volume = volume.id;

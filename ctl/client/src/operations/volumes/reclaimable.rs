@@ -132,35 +132,35 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
     })
 }
 
-/// The data that leaves the cluster with `board`: the kept volumes of which no other board is known to have all data,
-/// and the foreign ones on its disk.
-pub fn left_on(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Vec<Loss>> {
-    left_on_one_of(client, view, board, (BoardSet::of(board), GuestSet::EMPTY))
-}
-
-/// The same if `board` is one of several that are `leaving`, while the `deleted` guests give up their volumes.
-pub fn left_on_one_of(
+/// The data that leaves the cluster with the `leaving` boards, while the `deleted` guests give up their volumes: the
+/// kept volumes of which no other board is known to have all data, and the foreign ones on their disks.
+pub fn left_on(
     client: &mut Client,
     view: &ClusterView,
-    board: BoardId,
-    (leaving, deleted): (BoardSet, GuestSet),
+    leaving: BoardSet,
+    deleted: GuestSet,
 ) -> Result<Vec<Loss>> {
-    let disks = match view.answers(board) {
+    let disks = match leaving.iter().any(|it| view.answers(it)) {
         true => disks(client, view, &[])?,
         false => Vec::new(),
     };
-    let volumes = || {
-        disk_of(&disks, board)
-            .into_iter()
-            .flat_map(|it| &it.volumes)
-    };
+    let losses = |board| losses_with(view, &disks, board, leaving, deleted);
+    Ok(leaving.iter().flat_map(losses).collect())
+}
+
+fn losses_with(
+    view: &ClusterView,
+    disks: &[(BoardId, Disk)],
+    board: BoardId,
+    leaving: BoardSet,
+    deleted: GuestSet,
+) -> Vec<Loss> {
+    let volumes = || disk_of(disks, board).into_iter().flat_map(|it| &it.volumes);
     let has_equal_elsewhere = |kept: &DetachedVolume| {
         let own = volumes().find(|it| it.id == kept.id);
         // Another board may have got an old disk since the cluster state counted its copy.
         let has_equal = |other, own: &VolumeInfo| {
-            let mut copies = disk_of(&disks, other)
-                .into_iter()
-                .flat_map(|it| &it.volumes);
+            let mut copies = disk_of(disks, other).into_iter().flat_map(|it| &it.volumes);
             copies.any(|it| {
                 let is_same = (it.version, it.generation) == (own.version, own.generation);
                 it.id == own.id && (is_same || it.generation > own.generation)
@@ -170,9 +170,11 @@ pub fn left_on_one_of(
         others.any(|other| own.is_none_or(|own| has_equal(other, own)))
     };
     let kept = (view.state.kept_volumes())
-        .filter(|it| newest_copies(it, &disks).has(board) && !has_equal_elsewhere(it));
+        .filter(|it| newest_copies(it, disks).has(board) && !has_equal_elsewhere(it));
     let is_last_copy = |volume: &&Volume| {
-        let complete = view.state.boards_of(volume) & view.state.with_data(volume.guest);
+        let complete = view.state.current_copies(volume, true);
+        let usable = view.state.boards_of(volume) & view.state.with_data(volume.guest);
+        let complete = complete.unwrap_or(usable);
         volume.is_stored() && complete.has(board) && leaving.covers(complete)
     };
     let released = deleted.iter().flat_map(|it| view.state.volumes_of(it));
@@ -195,5 +197,5 @@ pub fn left_on_one_of(
         );
         Loss::new(LossKind::Volume, name, text).on(&board)
     };
-    Ok(kept.chain(foreign).map(loss).collect())
+    kept.chain(foreign).map(loss).collect()
 }

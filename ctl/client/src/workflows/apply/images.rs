@@ -5,20 +5,21 @@ use hearth_pack as pack;
 use hearth_pack::{FoundImage, FullClusterState};
 
 use super::step::{Change, Step};
-use crate::cluster::pools::{view_after_loading, wait_for_uploads};
+use crate::cluster::images::{is_held, is_lost, upload_again};
+use crate::cluster::pools::view_after_loading;
 use crate::operations::firmware::pins;
-use crate::operations::guests::lost_images::{is_durable, is_held};
+use crate::operations::guests::lost_images::is_durable;
 use crate::operations::load::load_configuration;
-use crate::workflows::create::images::upload_again;
 use crate::{Client, ClusterView, Phrase, Result, Text};
 
 /// The images that the cluster state needs, that no board holds, and that this machine has.
 fn replacements(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<FoundImage> {
-    let is_lost =
-        |it: &&FoundImage| now.names_image(&it.image.digest.0) && !is_held(now, &it.image.digest.0);
     let stored = pins::lost_images(client, now).into_iter();
     let others = stored.filter(|stored| plan.images.iter().all(|it| it.image != stored.image));
-    let own = plan.images.iter().filter(is_lost);
+    let own = plan
+        .images
+        .iter()
+        .filter(|it| is_lost(now, &it.image.digest.0));
     own.cloned().chain(others).collect()
 }
 
@@ -44,21 +45,8 @@ pub fn upload(client: &mut Client, plan: &pack::Plan, digest: &Digest) -> Result
 /// Uploads all lost images that this machine has.
 pub fn upload_lost(client: &mut Client) -> Result<()> {
     let (plan, _) = load_configuration(client)?;
-    upload_lost_of(client, &plan)
-}
-
-/// Waits until the client's uploads are in pools. It repeats those that a board loses first, as in a power cut.
-pub fn secure_uploads(client: &mut Client, plan: &pack::Plan) -> Result<()> {
-    if client.unconfirmed_images.is_empty() {
-        return Ok(());
-    }
-    wait_for_uploads(client);
-    upload_lost_of(client, plan)
-}
-
-fn upload_lost_of(client: &mut Client, plan: &pack::Plan) -> Result<()> {
     let now = view_after_loading(client)?.state;
-    replacements(client, &now, plan)
+    replacements(client, &now, &plan)
         .iter()
         .try_for_each(|it| upload_again(client, it))
 }

@@ -17,6 +17,7 @@ use super::report;
 use super::runner::{Executor, RESUMABLE};
 use super::step::{Change, ObjectKind, Step};
 use super::types::{ApplyRequest, PlannedChange};
+use crate::cluster::images::upload_images;
 use crate::cluster::submit::rehearse;
 use crate::operations::replicas::{board_names, names_in, names_of};
 use crate::operations::volumes::disks::is_to_run;
@@ -25,7 +26,6 @@ use crate::operations::volumes::template_copy;
 use crate::plan::executor::{refusal, refuse_if_cancelled};
 use crate::workflows::create::begun::BegunVolumes;
 use crate::workflows::create::entry::rehearse_guest;
-use crate::workflows::create::images::upload_images;
 use crate::{Client, ClusterView, Code, Loss, Result, Text, WithCode as _};
 
 const MANAGER: Manager = Manager::Kubernetes;

@@ -20,7 +20,7 @@ use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
 use super::updates::{self, ImageUpdate};
 use super::{groups, images};
-use crate::cluster::pools::view_after_loading;
+use crate::cluster::pools::{view_after_loading, wait_for_uploads};
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::containers;
@@ -34,7 +34,7 @@ use crate::operations::volumes::provision::{
     Compared, Configured, Provision, Scope, UnboundGuests, create_missing, plan_volumes,
     refuse_unused_pools,
 };
-use crate::operations::volumes::reclaimable::left_on_one_of;
+use crate::operations::volumes::reclaimable::left_on;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::Effects;
 use crate::plan::loss::{Loss, LossKind};
@@ -125,10 +125,9 @@ impl<'a> Prepared<'a> {
                 _ => {}
             }
         }
-        for board in leaving.iter() {
-            let left = left_on_one_of(client, &view, board, (leaving, deleted))?;
-            volumes.losses.extend(left);
-        }
+        volumes
+            .losses
+            .extend(left_on(client, &view, leaving, deleted)?);
         if !request.restart {
             postpone_restarts(&view, &mut volumes, &mut changes);
         }
@@ -317,7 +316,7 @@ impl<'a> Prepared<'a> {
         {
             self.start_further_copies(executor.client)?;
         }
-        images::secure_uploads(executor.client, &self.plan)?;
+        wait_for_uploads(executor.client)?;
         containers::cleanup::remove_unused(executor.client, &self.view.state);
         let healthy = match request.wait {
             true => executor.confirm_checks(&self.view.state),

@@ -1,6 +1,6 @@
 //! Gives the name of a board that is gone to new hardware.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, BoardSet, GuestSet};
 use hearth_pack::Lock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ impl Request for ReplaceBoardRequest {
         check_removed_boards(&view, &[removal])?;
         let mut effects = Effects::step(step).losing_in(&view, Loss::paused_on(&view, board));
         // The old hardware is gone, and its disk with it, so there is nothing left to ask about.
-        let gone = left_on(client, &view, board)?.into_iter();
+        let gone = left_on(client, &view, BoardSet::of(board), GuestSet::EMPTY)?.into_iter();
         effects.steps.extend(
             gone.map(|it| text!("the kept volume {} goes with the old hardware", it.subject)),
         );
@@ -73,7 +73,11 @@ impl Request for ReplaceBoardRequest {
         let applied = client.reconnect().and_then(|()| {
             let request = ApplyRequest::default();
             let prepared = Prepared::new(client, &request, Some(board), &[], &[])?;
-            let approved = [&approved.losses[..], &left_on(client, &view, board)?].concat();
+            let approved = [
+                &approved.losses[..],
+                &left_on(client, &view, BoardSet::of(board), GuestSet::EMPTY)?,
+            ]
+            .concat();
             authorize(client, &approved, &prepared.losses())?;
             for change in &prepared.report.changes {
                 client.step(format!("  {change}"));

@@ -14,6 +14,7 @@ use hearth_pack::FullClusterState;
 use super::machine::{configured_dependencies, configured_options};
 use super::step::{Change, Step, not_configured};
 use super::{images, starting};
+use crate::cluster::images::upload_images;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::{commit, submit};
 use crate::cluster::wait::wait_for;
@@ -26,7 +27,6 @@ use crate::operations::volumes::provision::{
 };
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, create_guest};
-use crate::workflows::create::images::upload_images;
 use crate::{Client, ClusterView, Code, Error, Phrase, Result, Text, Wait, Waited};
 
 pub(super) static RESUMABLE: Phrase =

@@ -31,7 +31,8 @@ pub fn with_guest(source: Source, guest: &Table) -> Result<Source> {
         return Err(refusal(
             Code::AlreadyExists,
             text!(
-                "{path} names a guest {name} already: choose another name, or run `hearth apply`"
+                "{path} names a guest {name} already: choose another name, or run `hearth apply`. A `was = \"{name}\"` \
+                 can be deleted after that"
             ),
         ));
     }

@@ -11,7 +11,6 @@ pub(crate) mod entry;
 pub(crate) mod from_container;
 mod from_image;
 pub(crate) mod image_table;
-pub(crate) mod images;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,6 +24,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::DocumentMut;
 
+use crate::cluster::images::{upload_images, upload_target};
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::containers;
@@ -39,7 +39,6 @@ use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result, Text, Wait};
 use entry::{GuestEntry, check_addresses, check_new_name, create_guest, rehearse_guest};
-use images::{upload_images, upload_target};
 
 pub use from_container::{ContainerGuestRequest, plan_from_container};
 pub use from_image::{CreatedFromImage, plan_from_image};

@@ -33,9 +33,27 @@ pub fn is_in_file(client: &Client, guest: &str) -> Result<bool> {
     Ok(guests.iter().any(|it| has(*it, "name", guest)))
 }
 
+/// Refuses to edit a guest to which the file gives a name that the cluster lacks. Its table would miss the edit.
+pub(super) fn refuse_unfinished_rename(client: &mut Client, guest: &str) -> Result<()> {
+    let mut document = document_of(&Source::read(&client.config().path)?)?;
+    let guests = tables(document.get_mut("guest"));
+    let renamed = guests.iter().find(|it| has(**it, "was", guest));
+    let Some(name) = renamed.and_then(|it| it.get("name")?.as_str()) else {
+        return Ok(());
+    };
+    if client.view()?.guest_named(name).is_ok() {
+        return Ok(());
+    }
+    let why = text!("the configuration renames {guest} to {name}: run `hearth apply` first");
+    Err(refusal(Code::Conflict, why))
+}
+
 /// A new text for the configuration file, which has no mistakes.
 pub struct FileEdit {
     old: Source,
+    /// What the file says until the cluster has the change. A renamed guest has `was` in it, so that `apply` finishes
+    /// an interrupted rename instead of replacing the guest.
+    interim: Source,
     new: Source,
 }
 
@@ -70,7 +88,13 @@ impl FileEdit {
         let is_needed = new.text != old.text
             || before.seed != after.seed
             || before.container != after.container;
-        Ok(is_needed.then_some(Self { old, new }))
+        if before.name != after.name {
+            let mut guests = tables(document.get_mut("guest"));
+            guests.retain(|it| has(*it, "name", &after.name));
+            put(guests[0], "was", &value(&before.name));
+        }
+        let interim = configuration::with_text(&old, document.to_string());
+        Ok(is_needed.then_some(Self { old, interim, new }))
     }
 
     /// Says what the file could not be given. The cluster does not know where its images came from.
@@ -104,18 +128,28 @@ impl FileEdit {
         &self.new.text
     }
 
-    pub fn write(&self) -> Result<()> {
+    /// Writes what the file says while the cluster is changed.
+    pub fn begin(&self) -> Result<()> {
         if Source::read(&self.old.path)?.text != self.old.text {
             return Err(Code::Busy.error("the configuration file has just changed: try again"));
         }
-        configuration::write(&self.new)
+        configuration::write(&self.interim)
+    }
+
+    /// Writes the final text, once the cluster has the change. It leaves a file alone that somebody has edited since.
+    pub fn finish(&self) -> Result<()> {
+        let text = Source::read(&self.new.path)?.text;
+        match text == self.interim.text && text != self.new.text {
+            true => configuration::write(&self.new),
+            false => Ok(()),
+        }
     }
 
     /// Puts the old text back, unless somebody has edited the file since.
     pub fn undo(&self) -> Result<()> {
         match Source::read(&self.new.path)?.text {
             text if text == self.old.text => Ok(()),
-            text if text == self.new.text => configuration::write(&self.old),
+            text if text == self.interim.text => configuration::write(&self.old),
             _ => Err(Code::Conflict.error("somebody has edited the file meanwhile")),
         }
     }

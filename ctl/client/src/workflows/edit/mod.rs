@@ -30,6 +30,7 @@ use crate::operations::firmware::pins;
 use crate::operations::load::{check_known, record_pins, with_only_guest, without_lines};
 use crate::operations::lock;
 use crate::plan::executor::{self, Effects, Executable, Request, impl_plan, refusal};
+use crate::queries::status::leaderless::require_leader;
 use crate::workflows::apply::{GuestChanges, PlannedChange};
 use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::{backup_lock, kept_config};
@@ -123,6 +124,7 @@ impl Request for EditWithBackups {
     type Output = Edited;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        file::refuse_unfinished_rename(client, &self.request.guest)?;
         self.prepare(client, None)
     }
 
@@ -159,12 +161,17 @@ impl Request for EditWithBackups {
                 lock.rename_guest(old, new).code(Code::Failed)?;
                 lock.write(&client.config().path)?;
             }
-            file.as_ref().map_or(Ok(()), FileEdit::write)?;
+            file.as_ref().map_or(Ok(()), FileEdit::begin)?;
             changes.run_edit(client)
         };
         if let Err(error) = change(client) {
             let undone = client.uncancellable(|client| {
-                if !is_unchanged(client, &before)? {
+                let view = view_after_election(client)?;
+                if self.is_rename() {
+                    require_leader(&view)?;
+                }
+                if !is_unchanged(client, &view, guest, &before)? {
+                    file.as_ref().map_or(Ok(()), FileEdit::finish)?;
                     return Err(Code::Conflict.error("the cluster has some of the change"));
                 }
                 file.as_ref().map_or(Ok(()), FileEdit::undo)?;
@@ -181,6 +188,7 @@ impl Request for EditWithBackups {
             }
             return Err(error);
         }
+        file.as_ref().map_or(Ok(()), FileEdit::finish)?;
 
         let mut done = Vec::from_iter(lines.iter().map(line));
         if done.is_empty() {
@@ -223,6 +231,9 @@ impl EditWithBackups {
         let guest = view.guest_named(&self.request.guest)?;
         if let Some(why) = obstacle(&view, guest) {
             return Err(refusal(Code::Conflict, why));
+        }
+        if self.is_rename() {
+            require_leader(&view)?;
         }
         let newest = view.state.newest_definition(guest);
         let before = GuestTable::of(client, &view, guest, newest)?;
@@ -355,17 +366,26 @@ fn plan_of(
     Ok(plan)
 }
 
-/// True if the cluster still has the guest as `table` describes it.
-fn is_unchanged(client: &mut Client, table: &GuestTable) -> Result<bool> {
-    // A change whose answer was lost with the leader may still be committed by the next one.
+/// A change whose answer was lost with the leader may still be committed by the next one.
+fn view_after_election(client: &mut Client) -> Result<ClusterView> {
     wait_until(client, Some(ELECTION_WAIT), &mut |view| {
-        let pending = view.leader.is_none().then(|| "waiting for a leader".into());
+        let pending = (!view.is_current()).then(|| "waiting for a leader".into());
         Vec::from_iter(pending)
     })?;
-    let view = client.view()?;
-    let guest = view.guest_named(&table.name)?;
-    let newest = view.state.newest_definition(guest);
-    let now = GuestTable::of(client, &view, guest, newest)?;
+    client.view()
+}
+
+/// True if the cluster still has the guest as `table` describes it.
+fn is_unchanged(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+    table: &GuestTable,
+) -> Result<bool> {
+    if view.guest_name(guest) != table.name {
+        return Ok(false);
+    }
+    let now = GuestTable::of(client, view, guest, view.state.newest_definition(guest))?;
     Ok(now.to_toml() == table.to_toml() && now.container == table.container)
 }
 

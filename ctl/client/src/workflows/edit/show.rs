@@ -10,9 +10,9 @@ use toml_edit::value;
 use super::file::is_in_file;
 use super::obstacle;
 use super::table::{Device, GuestTable, wanted_name};
+use crate::cluster::images::is_held;
 use crate::cluster::key_guard::Use;
 use crate::operations::containers::ContainerSettings;
-use crate::operations::guests::lost_images::is_held;
 use crate::workflows::apply::pending_changes;
 use crate::{Client, ClusterView, Result, Text};
 

@@ -13,14 +13,13 @@ use super::folder::{Folder, original};
 use super::incoming::{Incoming, Owner};
 use super::references::{self, Role};
 use super::{Bundle, Kept, KeptFile, follow, parse};
+use crate::cluster::images::{Recipient, is_held, upload_images};
 use crate::cluster::key_guard::server_guest;
 use crate::cluster::pools::wait_until_stored;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
-use crate::operations::guests::lost_images::is_held;
 use crate::operations::load::{check_configuration, document_of};
 use crate::operations::lock;
-use crate::workflows::create::images::{Recipient, upload_images};
 use crate::workflows::settings::lock_folder;
 use crate::{Client, ClusterView, Code, Result};
 

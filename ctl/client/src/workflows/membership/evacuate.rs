@@ -1,6 +1,6 @@
 //! Takes the guests and the copies of their volumes off a board that is to be removed.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::placement::{Choice, choose, fits_elsewhere, pinned_by_volume};
 use cluster_proto::state::types::{Definition, Operation, Phase, Protection};
 
@@ -79,7 +79,7 @@ impl Evacuation {
             }
             volumes.extend(fate.map(|it| (guest, it)));
         }
-        losses.extend(left_on(client, view, board)?);
+        losses.extend(left_on(client, view, BoardSet::of(board), GuestSet::EMPTY)?);
         let evacuation = Self {
             board,
             name,

@@ -1,6 +1,7 @@
 //! Guests that are changed by a request, and not through the configuration.
 
 use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use cluster_proto::state::types::Wanted;
 use hearth_client::apply::plan_apply;
@@ -262,6 +263,28 @@ fn a_guest_from_an_image_is_changed_without_a_file_and_can_then_be_pasted_into_i
         ["guest vault: was made by a command, and the file manages it from now on"]
     );
     pack_board(&rig.path("cluster.toml"), "alpha", &rig.path("boot.cpio")).unwrap();
+}
+
+#[test]
+fn apply_finishes_a_rename_whose_tool_was_killed() {
+    let (rig, client) = &mut with_web();
+    let before = identities(&show(client, "web").unwrap());
+    let rename = |client: &mut Client| edit(client, "web", json!({ "rename": "shop" }));
+    rig.at("is called shop", |_| panic!("the tool is killed"));
+    catch_unwind(AssertUnwindSafe(|| rename(client))).unwrap_err();
+
+    let client = &mut rig.connect();
+    for refused in [
+        rename(client),
+        set(client, "web", json!({ "memory_mib": 24 })),
+    ] {
+        let refusal = refused.unwrap_err().to_string();
+        assert!(refusal.contains("`hearth apply`"), "{refusal}");
+    }
+    assert_eq!(unapplied(client), ["guest web: is called shop"]);
+    apply(client, false).unwrap();
+    assert_eq!(identities(&show(client, "shop").unwrap()), before);
+    assert_eq!(unapplied(client), [""; 0], "{}", text(rig));
 }
 
 #[test]

@@ -7,13 +7,13 @@ use cluster_proto::manifest::Mac;
 use cluster_proto::state::types::{Definition, SEED_SERIAL};
 use hearth_pack::{digest, written};
 
+use crate::cluster::images::upload_images;
 use crate::cluster::submit::redefine;
 use crate::cluster::words::listed;
 use crate::operations::firmware::{BootImages, pins};
 use crate::operations::lock::{addresses, read_or_rebuild};
 use crate::plan::executor::refusal;
 use crate::plan::loss::{Loss, LossKind};
-use crate::workflows::create::images::upload_images;
 use crate::workflows::saved_guests::file::Contents;
 use crate::{Client, ClusterView, Code, Error, Result};
 

@@ -206,7 +206,7 @@ fn fail_if_unconverted(client: &mut Client, board: BoardId, name: &str) -> Resul
         .filter(is_cause)
         .find(|it| it.cleared.is_none())
     {
-        Some(alert) => Err(Code::DiskFailed.error(alert.to_string())),
+        Some(alert) => Err(Code::DiskFailed.error(alert.sentence())),
         None => Ok(()),
     }
 }

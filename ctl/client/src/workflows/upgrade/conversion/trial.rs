@@ -179,7 +179,7 @@ impl Conversion {
         let is_fatal =
             |it: &&alerts::Alert| it.kind == "package" || has_journal && it.is_disk_lost();
         let why = if let Some(alert) = alerts.iter().find(is_fatal) {
-            alert.to_string().into()
+            alert.sentence()
         } else if image.id != host.image_id() {
             text!("{name} came back with another image")
         } else if has_journal && !survey.standing_aside().has(board) {

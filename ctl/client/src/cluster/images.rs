@@ -1,12 +1,12 @@
-//! Uploads a new guest's images to one board. The other boards fetch them from there.
+//! Uploads a guest's images to one board. The other boards fetch them from there.
 
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::Image;
 use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::{self, Guest, NewGuest};
-use hearth_pack::FoundImage;
+use cluster_proto::state::types::{self, Digest, Guest, NewGuest};
+use hearth_pack::{FoundImage, FullClusterState};
 
 use crate::cluster::upload::upload;
 use crate::cluster::wait::POLL_INTERVAL;
@@ -68,26 +68,27 @@ pub fn upload_images(
         if was_sent || !is_recorded(view, &found.image, board) {
             wait_recorded(client, &found.image, board)?;
         }
-        client.unconfirmed_images.insert(found.image.digest.0);
+        (client.unconfirmed_images).insert(found.image.digest.0, (*found).clone());
     }
     Ok(())
 }
 
-/// Uploads an image that the cluster has lost, if a guest still needs it.
+/// Uploads an image that the cluster has lost, if that is still needed.
 pub fn upload_again(client: &mut Client, found: &FoundImage) -> Result<()> {
-    let view = client.view()?;
-    let digest = &found.image.digest.0;
-    let mut definitions = view.state.all_definitions();
-    let Some((guest, _)) = definitions.find(|it| it.1.images().any(|it| it == digest)) else {
+    let (view, digest) = (client.view()?, &found.image.digest.0);
+    if !view.state.names_image(digest) {
         return Ok(());
-    };
+    }
+    let mut definitions = view.state.all_definitions();
+    let user = definitions.find(|it| it.1.images().any(|it| it == digest));
+    let name = user.map(|it| view.guest_name(it.0)).unwrap_or_default();
     // Other guests may need it while this one's boards are down. Boards fetch it from each other.
-    upload_images(
-        client,
-        &view,
-        Recipient::anywhere(&view.guest_name(guest)),
-        &[found],
-    )
+    upload_images(client, &view, Recipient::anywhere(&name), &[found])
+}
+
+/// Whether an image is needed, and no board holds it.
+pub(crate) fn is_lost(state: &FullClusterState, digest: &Digest) -> bool {
+    state.names_image(digest) && !is_held(state, digest)
 }
 
 /// Chooses the board for the upload: of those that answer and may run the guest, the one with the most memory left
@@ -131,6 +132,14 @@ pub fn upload_target(
         )));
     }
     Ok(board)
+}
+
+/// Whether any board holds an image.
+pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
+    state
+        .images
+        .iter()
+        .any(|it| it.digest == *digest && !it.holders().is_empty())
 }
 
 fn is_recorded(view: &ClusterView, image: &Image, board: BoardId) -> bool {
