@@ -135,7 +135,7 @@ impl DiskContents {
             Err(Unopened::Failed(error @ BootError::FirstSector)) => {
                 alert!(
                     DiskErrors,
-                    "disk: no volumes: {error} (hearth volume check DISK)"
+                    "disk: no volumes: {error} (`hearth volume check DISK`)"
                 );
                 hooks.damage.metadata_damaged(Subject::Table);
                 contents.state = DiskState::Damaged;
@@ -250,7 +250,7 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
             DiskState::Damaged => {
                 alert!(
                     DiskErrors,
-                    "disk: no volumes: its label is damaged or cannot be read (hearth volume check DISK)"
+                    "disk: no volumes: its label is damaged or cannot be read (`hearth volume check DISK`)"
                 );
                 self.hooks.damage.metadata_damaged(Subject::Table);
                 Unopened::Holds(state)

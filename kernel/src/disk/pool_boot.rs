@@ -76,7 +76,7 @@ pub(super) fn open(
         }
         alert!(
             DiskErrors,
-            "disk: no volumes: {error} (hearth volume check DISK)"
+            "disk: no volumes: {error} (`hearth volume check DISK`)"
         );
         damage.metadata_damaged(Subject::Table);
         DiskState::Damaged

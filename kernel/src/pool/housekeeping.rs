@@ -256,7 +256,7 @@ impl OpenPool {
         if seen.damaged_nodes == 0 && health.damaged_nodes > 0 {
             alert!(
                 DiskErrors,
-                "disk: some of the pool's metadata is damaged in both copies (hearth volume check)"
+                "disk: some of the pool's metadata is damaged in both copies (`hearth volume check DISK`)"
             );
         }
         if health.repaired > seen.repaired {

@@ -8,6 +8,7 @@ use cluster_proto::state::types::Manager;
 use super::fallback::{
     boards_with, choose_yourself, forceable_boards, incomplete_boards, last_resort,
 };
+use super::waiting::for_creation;
 use super::{board_names, degraded};
 use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::operations::guests::past_runs::{has_run, may_have_run};
@@ -26,9 +27,7 @@ pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
 /// Whether a guest has started on new volumes, and its owner is about to record their first in-sync set.
 fn awaits_first_set(view: &ClusterView, id: GuestId) -> bool {
     let set = view.state.replicas(id).filter(|it| it.generation == 0);
-    view.leader.is_some()
-        && view.is_owned(id)
-        && set.is_some_and(|it| view.working(it.boards) == it.boards)
+    view.leader.is_some() && view.is_owned(id) && set.is_some_and(|it| view.are_working(it.boards))
 }
 
 /// Waits for a while if a board is about to establish which copies of the guest are current, and returns a view.
@@ -45,6 +44,12 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     let state = &view.state;
     if state.is_template(id) {
         return None;
+    }
+    for volume in state.volumes_of(id) {
+        let creating = view.working(state.boards_creating(volume));
+        if !creating.is_empty() {
+            return Some(for_creation(volume, &board_names(view, creating)));
+        }
     }
     let Some(set) = state.replicas(id) else {
         return lost_local_volumes(view, id);

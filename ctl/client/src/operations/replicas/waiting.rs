@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::readiness::{Readiness, VolumeWait, keeps_volumes, volume_wait};
-use cluster_proto::state::types::Manager;
+use cluster_proto::state::types::{Manager, Volume};
 
 use super::fallback::{boards_with, incomplete_boards};
 use super::undecided;
@@ -51,7 +51,7 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<Text> 
     let mut why = for_volumes(view, id, &lacking);
     // `apply` starts a guest from an unused copy only if it has never run.
     let set = state.replicas(id).filter(|it| !it.is_decided());
-    let have_all_answered = set.is_some_and(|it| view.working(it.boards) == it.boards);
+    let have_all_answered = set.is_some_and(|it| view.are_working(it.boards));
     let is_stuck =
         have_all_answered && has_run(state, id) && state.blank_volumes(id).next().is_none();
     let unused = boards_with(view, id, Readiness::Unused).iter();
@@ -92,6 +92,19 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> T
     )
 }
 
+/// Says that `boards` have yet to create a blank volume, and what that takes.
+pub(super) fn for_creation(volume: &Volume, boards: &str) -> Text {
+    let template = volume.options.template.as_ref();
+    let template = template
+        .map(|it| text!(", and the template {it} (`hearth image list`, `hearth image add`)"));
+    text!(
+        "it waits for {boards} to create its volume {}. That needs a pool with free space and no other volume of that \
+         name (`hearth volume list`){}",
+        volume.name,
+        template.unwrap_or_default()
+    )
+}
+
 fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> Text {
     if view.state.manager(id) == Manager::Trial {
         return text!(
@@ -100,16 +113,7 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> Text {
     }
     let mut blank = view.state.volumes_of(id).filter(|it| it.is_blank);
     if let Some(volume) = blank.find(|it| !view.state.boards_creating(it).is_empty()) {
-        let template = volume.options.template.as_ref();
-        let template = template
-            .map(|it| text!(", and the template {it} (`hearth image list`, `hearth image add`)"));
-        return text!(
-            "it waits for {} to create its volume {}. That needs a pool with free space and no other volume of that \
-             name (`hearth volume list`){}",
-            names(view, lacking),
-            volume.name,
-            template.unwrap_or_default()
-        );
+        return for_creation(volume, &names(view, lacking));
     }
     if view.state.is_container(id) && super::restore_advice(view, id).is_none() {
         return text!(

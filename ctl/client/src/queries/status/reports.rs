@@ -42,10 +42,10 @@ impl ClusterStatus {
             match alert.failure {
                 true => self.add_trouble(
                     TroubleId::BoardAlert
-                        .with(alert.to_string())
+                        .with(alert.sentence())
                         .of(SubjectId::Board, &alert.board),
                 ),
-                false => self.notes.push(alert.to_string().into()),
+                false => self.notes.push(alert.sentence()),
             }
             if let Some(row) = self.board_mut(&alert.board) {
                 row.alerts.push(alert.clone());
