@@ -14,7 +14,7 @@ use super::block_repair::repair_from_copies;
 use super::disks::{attachments, disk, disks, expected_boards, name_list, volume_name};
 use super::scrub::{SILENCE_TIMEOUT, ScrubResult, scrub};
 use super::task::{is_over, new_job_id};
-use crate::cluster::wait::POLL_INTERVAL;
+use crate::cluster::wait::{DISK_WAIT, POLL_INTERVAL};
 use crate::cluster::words::listed;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
@@ -117,7 +117,7 @@ impl Request for CheckRequest {
         } = found;
         let (wait, started) = (self.wait, client.stopwatch());
         let report = match comparer {
-            Some(comparer) => comparer.compare(client, &view, wait),
+            Some(comparer) => self.compare_across_moves(client, comparer, view.clone()),
             None => {
                 client.notes(name_list(&view, &unscrubbed).iter().map(|it| {
                     format!(
@@ -155,6 +155,36 @@ impl Request for CheckRequest {
             scrubs,
             ..report
         })
+    }
+}
+
+impl CheckRequest {
+    /// Compares the copies, and starts again on the guest's new board if a migration interrupts that. A repair does not,
+    /// since its plan has named the board whose blocks win.
+    fn compare_across_moves(
+        &self,
+        client: &mut Client,
+        mut comparer: Comparer,
+        mut view: ClusterView,
+    ) -> Result<CheckReport> {
+        let (guest, mut deadline) = (comparer.guest, None);
+        loop {
+            let interruption = match comparer.compare(client, &view, self.wait) {
+                Err(error) if error.code == Code::Conflict && !self.repair => error,
+                result => return result,
+            };
+            let is_late = deadline
+                .get_or_insert_with(|| client.deadline(DISK_WAIT))
+                .has_passed();
+            if is_late || client.pause(POLL_INTERVAL) {
+                return Err(interruption);
+            }
+            view = client.view()?;
+            if !view.state.lagging(guest).is_empty() {
+                return Err(interruption);
+            }
+            comparer = Comparer::new(client, &view, self)?;
+        }
     }
 }
 

@@ -121,11 +121,13 @@ impl Snapshot {
             // Only the owner's copy is consistent at every instant: replicas apply writes in any order.
             copies.retain(|it| it.board == owner);
             if copies.is_empty() {
-                let (guest, owner) = (view.guest_name(guest), view.board_name(owner));
-                return Err(Code::Conflict.error(format!(
-                    "{guest} runs on {owner}, so the snapshot must be taken there: \
-                     leave --board out"
-                )));
+                let (guest, board) = (view.guest_name(guest), view.board_name(owner));
+                let why = text!("{guest} runs on {board}, so the snapshot must be taken there");
+                return Err(match view.answers(owner) {
+                    true => Code::Conflict.error(text!("{why}: leave --board out")),
+                    false => Code::Unreachable
+                        .error(text!("{why}, but it does not answer: see `hearth status`")),
+                });
             }
         }
         Ok(Self {
