@@ -186,6 +186,12 @@ impl Facts {
         self.guests.iter().find(|it| it.name == name)
     }
 
+    /// The name of the volume that is behind a guest's drive.
+    pub fn volume_at(&self, drive: Drive) -> Option<&str> {
+        let mut volumes = self.guests.iter().flat_map(|it| &it.volumes);
+        Some(&volumes.find(|it| it.drive == drive)?.name)
+    }
+
     pub fn ephemeral_guest(&self, name: &str) -> Option<Mac> {
         let found = self.ephemeral_guests.iter().find(|it| it.0 == name);
         found.map(|it| it.1)

@@ -354,6 +354,13 @@ impl Oracle {
         let Some(sector) = request(guest, volume, Io::Read(0, SECTOR_BYTES), timeout)? else {
             return Ok(None);
         };
+        // A guest that has only now started again may have got a pending change, and with it other disks.
+        if Facts::read()
+            .volume_at(volume.drive)
+            .is_some_and(|it| it != volume.name)
+        {
+            return Ok(None);
+        }
         let (found, accepted) = (stamp_in(&sector), self.accepted(&volume.name));
         Rule::FlushedWritesAreKept.ensure(accepted.contains(&found), || {
             let volume = &volume.name;

@@ -98,8 +98,6 @@ pub struct Owner {
     pub faults: Vec<Fault>,
     /// Nothing has happened since the cluster was last found well, or had reacted to its `faults`.
     pub is_settled: bool,
-    /// The file has an edit whose `apply` was disturbed and has failed. It may be impossible until the fault ends.
-    has_unapplied_edit: bool,
     pub has_backups: bool,
     pub has_template: bool,
     /// An image of each board's card from some earlier time.
@@ -155,7 +153,6 @@ impl Owner {
             step: Step::default(),
             faults: Vec::new(),
             is_settled: false,
-            has_unapplied_edit: false,
             has_backups,
             has_template: false,
             old_cards,
@@ -302,13 +299,10 @@ impl Owner {
     /// Applies the file. If that succeeds, a second `apply` must have nothing to do but wait for guests' next starts.
     pub fn apply(&mut self, restart: bool, is_possible: bool) -> Outcome<bool> {
         let option = if restart { " --restart" } else { "" };
-        let is_possible = is_possible && !(self.has_unapplied_edit && !self.faults.is_empty());
         let line = format!("apply {START_TIMEOUT}{option}");
         if !self.request(&line, is_possible)? {
-            self.has_unapplied_edit |= self.step.is_disturbed;
             return Ok(false);
         }
-        self.has_unapplied_edit = false;
         if let Ok(again) = self.terminal.ask("apply --dry-run") {
             let changes =
                 list(&again["changes"]).filter(|it| restart || it["at_next_start"] != true);
@@ -409,8 +403,7 @@ impl Owner {
         };
         let mut troubles: Vec<Trouble> =
             serde_json::from_value(status["trouble_details"].clone()).expect("these are troubles");
-        // A board sends an alert as words.
-        for trouble in troubles.iter().filter(|it| it.id != TroubleId::BoardAlert) {
+        for trouble in &troubles {
             self.terminal.check_advice(&trouble.text, &trouble.advice);
         }
         let has_two_boards = Facts::read().boards.len() == 2;

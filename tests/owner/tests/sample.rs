@@ -8,11 +8,12 @@ use std::process::Command;
 /// four, a guest names a kept volume that is on other boards than its own, has lost a copy, has an old copy beside a
 /// new one, or has old copies while its current one is away. In 7,120 a local volume gains copies beside a former one.
 /// In the next two, a running guest gains a volume that another one has replicated, and one whose complete copy is on
-/// an old card. In the last six, a local volume grows while further copies are pending, a guest gets a third copy just
+/// an old card. In the next six, a local volume grows while further copies are pending, a guest gets a third copy just
 /// after its first start, a board leaves whose kept volume has its other copy on an old card, an old card has a foreign
 /// namesake of one of a container's volumes, and a power cut loses an image that `apply` has just uploaded, with one
-/// board and with three.
-const SEEDS: [u32; 19] = [
+/// board and with three. In the last four, a power cut interrupts a rename, a guest loses a disk at a late restart, a
+/// stopped guest's volume is still being created, and a guest migrates during a check of its volumes.
+const SEEDS: [u32; 23] = [
     3,
     5,
     6,
@@ -32,6 +33,10 @@ const SEEDS: [u32; 19] = [
     336_961_412,
     39_563_765,
     166_678_637,
+    166_678_716,
+    166_678_789,
+    269_360_498,
+    269_360_542,
 ];
 
 #[test]

@@ -8,7 +8,7 @@ use super::guests::delete_with_volumes;
 use crate::coverage::State;
 use crate::facts::Facts;
 use crate::folder::{self, REPLACE_AFTER_S};
-use crate::oracle::Rule;
+use crate::oracle::{IMAGE_STAMP, Rule, stamp_on};
 use crate::owner::{Fault, FaultKind, Outcome, Owner, Stop, require};
 use crate::rack::{self, BOARD_NAMES, OUTAGE};
 
@@ -181,6 +181,9 @@ fn swap_card(owner: &mut Owner, board: usize, card: FakeDisk, state: State) -> O
     });
     rack::sleep(BOOT);
     owner.is_settled = false;
+    // If the owner's template went with the cards, an old card may have a different one of that name.
+    let templates = Vec::from_iter(facts.boards.iter().filter_map(|it| stamp_on(*it, "@base")));
+    owner.has_template &= templates.is_empty() || templates.contains(&IMAGE_STAMP);
     for guest in facts.guests.iter().filter(|it| it.boards == [board]) {
         // On a blank card it must not run at all. Nothing can tell that an old card is old.
         if state == State::BlankCard {
