@@ -465,6 +465,25 @@ fn a_board_that_is_off_is_passed_over_or_gets_its_copy_later() {
 }
 
 #[test]
+fn a_clusters_first_container_is_created_while_a_board_is_off() {
+    for off in [ALPHA, GAMMA] {
+        let rig = Rig::real("");
+        let client = &mut rig.connect();
+        rig.power(off, false);
+        assert_eq!(template_names(client), [""; 0]);
+        create(client, &new_container(&rig, "app"));
+        let view = client.view().unwrap();
+        let guest = view.guest_named("app").unwrap();
+        assert!(rig.runs(guest));
+        assert_eq!(view.state.in_sync(guest).len(), 2);
+
+        rig.power(off, true);
+        // This waits until the cluster is well.
+        rig.connect();
+    }
+}
+
+#[test]
 fn status_does_not_report_a_container_template_as_missing() {
     let (rig, mut client) = with_saved_guest();
     rig.power(GAMMA, false);

@@ -15,6 +15,7 @@ mod disk_defaults;
 mod edits;
 mod encryption;
 mod firmware;
+mod forgotten_volumes;
 mod founding;
 mod grant;
 mod guest_agent;

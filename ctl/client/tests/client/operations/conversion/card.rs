@@ -19,6 +19,9 @@ const JOURNAL_SECTORS: u64 = 512;
 /// The boot partition with 0.3.0, and the other one.
 pub const EARLIER_SLOT: usize = 0;
 pub const SPARE_SLOT: usize = 1;
+/// Two sections of the pages (`convert/src/journal/frozen/state/page.rs`).
+pub const HEAD_SECTION: u8 = 0;
+pub const BOARD_SECTION: u8 = 1;
 
 #[derive(Clone)]
 pub struct Card {
@@ -68,6 +71,26 @@ impl Card {
         };
         card.choose(BootChoice::Usual(EARLIER_SLOT));
         card
+    }
+
+    /// Passes each item of the pages to `edit`, with its section and its number. One that becomes empty is dropped.
+    /// The journal stays as it is.
+    pub fn edit_items(&mut self, edit: impl Fn(u8, u16, &mut Vec<u8>)) {
+        for page in &mut self.pages {
+            let (mut rest, mut edited) = (&page[..], Vec::new());
+            while let Some((head, behind)) = rest.split_first_chunk::<5>() {
+                let word = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
+                let mut bytes = behind[..word(3).into()].to_vec();
+                rest = &behind[bytes.len()..];
+                edit(head[0], word(1), &mut bytes);
+                if !bytes.is_empty() {
+                    edited.extend(&head[..3]);
+                    edited.extend((bytes.len() as u16).to_le_bytes());
+                    edited.extend(bytes);
+                }
+            }
+            *page = edited;
+        }
     }
 
     pub fn choice(&self) -> BootChoice {

@@ -2,22 +2,27 @@
 
 mod card;
 mod earlier;
+mod identity;
 mod site;
 
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;
+use std::ops::Range;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use cluster_proto::ids::{Index, StorageId, Term};
 use cluster_proto::state::types::Wanted;
+use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_client::upgrade::{DowntimeKind, UpgradePlan, UpgradeRequest, Upgraded, plan_upgrade};
 use hearth_client::{Code, Result};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::rig::{BETA, BOARDS, GAMMA, request, stored};
+use super::rig::{ALPHA, BETA, BOARDS, GAMMA, request, stored};
+use card::{BOARD_SECTION, HEAD_SECTION};
 use site::{Fault, Tool, release_file, with_site};
 
 /// Three boards with pools.
@@ -271,6 +276,85 @@ fn what_would_be_lost_or_could_not_end_is_refused() {
     assert_untouched(3);
     with_site(|it| [BETA, GAMMA].map(|board| it.turn_off(board)));
     refusal("the cluster state may be only on beta and gamma");
+}
+
+/// Changes the state that the boards of 0.3.0 show, for what no stored site has. See [`card::Card::edit_items`].
+fn edit_state(edit: impl Fn(u8, u16, &mut Vec<u8>)) {
+    with_site(|site| {
+        for board in 0..site.cards.len() {
+            site.cards[board].edit_items(&edit);
+            site.turn_on(board);
+        }
+    });
+    wait(2);
+}
+
+#[test]
+fn the_plan_names_the_kubernetes_operator_if_that_manages_a_guest() {
+    /// The items with the guests' options, which begin with their addresses, `prefer_apart`, and their manager.
+    const OPTIONS: Range<u16> = 0x8052..0x9000;
+    const PLAIN: [u8; 4] = [0; 4];
+    const OF_KUBERNETES: [u8; 4] = [0, 0, 0, 4];
+    let tool = Tool::start(POOLS);
+    let names_operator = || {
+        let steps = plan(&tool).unwrap().preview().steps.join("\n");
+        steps.contains("replace this cluster's Kubernetes operator")
+    };
+    assert!(!names_operator());
+
+    edit_state(|section, item, bytes| {
+        if section == HEAD_SECTION && OPTIONS.contains(&item) && bytes.starts_with(&PLAIN) {
+            bytes[..PLAIN.len()].copy_from_slice(&OF_KUBERNETES);
+        }
+    });
+
+    assert!(names_operator());
+}
+
+#[test]
+fn an_upgrade_without_the_sole_voter_is_refused() {
+    /// A voter's board and storage ID.
+    const VOTER_BYTES: usize = 1 + size_of::<StorageId>();
+    let tool = Tool::start(EXTENTS);
+    // Without their witness, only the first of two boards votes.
+    let configuration = fs::read_to_string(tool.path("cluster.toml")).unwrap();
+    let witness = "[[witness]]\nname = \"desk\"\naddress = \"10.7.0.9/24\"\n";
+    fs::write(
+        tool.path("cluster.toml"),
+        configuration.replace(witness, ""),
+    )
+    .unwrap();
+    edit_state(|section, item, bytes| match (section, usize::from(item)) {
+        (HEAD_SECTION, 0) => {
+            let mut from = Reader::new(bytes);
+            Index::get(&mut from).unwrap();
+            Term::get(&mut from).unwrap();
+            let count = bytes.len() - from.left();
+            assert_eq!(bytes[count..][..2], [3, ALPHA as u8]);
+            bytes[count] = 1;
+            let second = count + 1 + VOTER_BYTES;
+            bytes.drain(second..second + 2 * VOTER_BYTES);
+        }
+        (BOARD_SECTION, BETA) => {
+            // Its name is followed by whether it votes.
+            assert!(bytes.starts_with(b"\x04\0beta\x01"));
+            bytes[6] = 0;
+        }
+        (BOARD_SECTION, WITNESS) => bytes.clear(),
+        _ => {}
+    });
+    with_site(|it| it.turn_off(WITNESS));
+    assert_eq!(
+        downtime(&plan(&tool).unwrap()),
+        [(DowntimeKind::ClusterRestart, None)]
+    );
+
+    with_site(|it| it.turn_off(ALPHA));
+    let error = plan(&tool).unwrap_err();
+
+    let why = "the cluster state may be only on alpha, which does not answer";
+    assert!(error.message.contains(why), "{error}");
+    assert!(error.message.ends_with("Nothing was changed"), "{error}");
 }
 
 #[test]
