@@ -4,6 +4,8 @@
 mod codes;
 #[path = "volume/extents.rs"]
 mod extents;
+#[path = "volume/identity.rs"]
+mod identity;
 #[path = "volume/images.rs"]
 mod images;
 #[path = "volume/pool.rs"]
