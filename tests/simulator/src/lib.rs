@@ -14,7 +14,8 @@
 //! 5. [`campaign`]: a whole run. [`services`] adds service addresses and groups to it.
 //!
 //! [`steps`] lets a test inject a fault at every step of one scenario, and [`figures`] measures failover time and cost.
-//! [`outages`] checks that an outage of the whole network is only a pause.
+//! [`outages`] checks that an outage of the whole network is only a pause. [`datasets`] gives the boards pools, and
+//! checks which volumes they create and delete.
 //!
 //! Three parts have a world of their own:
 //!
@@ -24,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 pub mod campaign;
+pub mod datasets;
 pub mod dice;
 pub mod figures;
 pub mod handover;

@@ -11,6 +11,7 @@ mod balance;
 mod campaign;
 mod changes;
 mod classes;
+mod datasets;
 mod encryption;
 mod full_pools;
 mod histories;

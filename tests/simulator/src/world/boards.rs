@@ -6,7 +6,8 @@ use cluster_proto::node::{FrameKey, Local, Recovered, Setup};
 use cluster_proto::package::PackageOutline;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, Membership, NewGuest, Operation, Reason, RequestId, Volume, VolumeKind,
+    Board, Capacity, Membership, NewGuest, Operation, Reason, RequestId, SetChange, Volume,
+    VolumeKind,
 };
 
 use super::{ClusterSpec, Packed, ScheduledEvent, World};
@@ -248,6 +249,18 @@ impl World {
             })?;
         }
         Ok(())
+    }
+
+    /// Has a guest's owner, which is awake, ask for another in-sync set.
+    pub(crate) fn request_in_sync_set(
+        &mut self,
+        board: usize,
+        copy: (GuestId, Epoch),
+        change: SetChange,
+    ) -> Result<(), Violation> {
+        self.enter(board, |node, now, tray| {
+            node.request_in_sync_set(now, copy, change, tray)
+        })
     }
 
     /// Orders a reform around a board. What the operator vouches for is true: it names who is off and has no memory on
