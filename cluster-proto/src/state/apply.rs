@@ -205,6 +205,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if tenure.0 == 0
             || self.tenure(board) != tenure
             || !self.has_data_on(id, board)
+            || !self.has_created_volumes(id, board)
             || self.is_shutting_down()
         {
             return;

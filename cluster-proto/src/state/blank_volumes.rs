@@ -6,7 +6,7 @@
 use super::ClusterState;
 use super::definition::Definition;
 use super::guest::Revision;
-use super::records::{Denied, Phase};
+use super::records::{Denied, Phase, Reason};
 use super::volumes::{VOLUME_MIB_MAX, Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
 
@@ -24,6 +24,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             true => self.boards_of(volume) - volume.complete_on.boards(),
             false => BoardSet(0),
         }
+    }
+
+    /// Whether a guest may write on `board`: its local volumes are there, and the board has confirmed its blank ones.
+    /// The leader knew that when it chose the board, but a new definition may have been committed first.
+    pub(super) fn has_created_volumes(&self, id: GuestId, board: BoardId) -> bool {
+        let mut volumes = self.volumes_of(id);
+        self.definition(id)
+            .local_board()
+            .is_none_or(|it| it == board)
+            && !volumes.any(|it| self.boards_creating(it).has(board))
     }
 
     /// Whether `board` may grow its copy of a volume now. While a guest has an owner, only that may change its volumes,
@@ -121,5 +131,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// After a reform the state may be old, and a guest may have written to any volume since.
     pub(super) fn doubt_blanks(&mut self) {
         self.volumes_mut().for_each(|it| it.is_blank = false);
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            if self.is_new_member(id) && self.definition(id).stored().next().is_some() {
+                self.update(id, |it| it.reason = Reason::Reformed);
+            }
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Whether boards' disks are ready for a guest. A guest waits for its volumes before it is placed.
 //!
-//! The cluster state does not know what is on the disks, so each board reports that in its heartbeats. The reports only
+//! A disk may have lost what the cluster state counts on, so boards report theirs in their heartbeats. The reports only
 //! save failed starts: a board still checks its volumes when it starts a guest, and one that reports nothing is tried.
 
 use super::ClusterState;

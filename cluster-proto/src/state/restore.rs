@@ -16,7 +16,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ///
     /// # Errors
     /// `Running` for a guest that has an owner or is to get one, `NoBoard` if none of that class (or that one) can take
-    /// it, `Invalid` for a name that is none of a file's, and for a group's template.
+    /// it, `Invalid` for a name that is none of a file's, and for a group's template. `NoData` while that board has
+    /// yet to create one of its volumes.
     pub(super) fn restore(
         &mut self,
         guest: GuestId,
@@ -36,6 +37,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
 
         let owner = choose_in_class(self, guest, class, to).ok_or(Denied::NoBoard)?;
+        if !self.has_created_volumes(guest, owner) {
+            return Err(Denied::NoData);
+        }
         let tenure = self.tenure(owner);
         let place = self.guests.get_mut(guest.at()).ok_or(Denied::Unknown)?;
         let known = place.guest.as_mut().ok_or(Denied::Unknown)?;

@@ -18,10 +18,6 @@ const REACHED: &[&str] = &[
     "volume_missing",
 ];
 
-/// This seed shows a bug of the cluster state. A `Place` commits just after a change that leaves the guest's blank
-/// volume on another board. The guest writes to a former copy, and that board later creates the volume empty.
-const STALE_PLACEMENT_SEED: u64 = 37;
-
 /// The property that the first failing seed breaks.
 fn broken_by(bug: BoardBug) -> Option<&'static str> {
     let violation = (1..=20).find_map(|seed| run(seed, Some(bug)).1.err());
@@ -33,9 +29,7 @@ fn boards_delete_only_what_was_deleted_and_create_only_what_is_blank() {
     let mut stats = Stats::default();
     for seed in 1..=campaign(100, 1_000) {
         let (seen, result) = run(seed, None);
-        let broken = result.as_ref().err().map(|it| it.property);
-        let expected = (seed == STALE_PLACEMENT_SEED).then_some(NEVER_EMPTY);
-        assert_eq!(broken, expected, "seed {seed}: {result:?}");
+        assert!(result.is_ok(), "seed {seed}: {result:?}");
         stats.add(&seen);
     }
     assert_eq!(stats.never_seen(REACHED), [""; 0]);
