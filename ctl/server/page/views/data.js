@@ -129,6 +129,8 @@ function volumeRow(name, copies) {
   const unused = copies.filter((it) => !it.used);
   const [{ bytes, ready, snapshots }] = unused;
   const boards = unused.map((it) => it.board);
+  // The cluster knows which copies of a kept volume are current, unless a guest has a volume of that name too.
+  const isKept = unused.length === copies.length && unused.some((it) => it.role === "kept");
   const holdsKey = KEY_VOLUME.test(name);
   const remarks = [
     holdsKey && "from an earlier server, with the cluster's key",
@@ -143,7 +145,7 @@ function volumeRow(name, copies) {
     <td>${boards.join(", ")}</td>
     <td>${isAdmin() && html`<div class="buttons">
       ${!holdsKey && html`<${Prompt} kind="small" label="Export" title="Export ${name}" disabled=${!ready}
-        onSubmit=${() => perform("POST", path`/volumes/${name}/export`, { boards })}>
+        onSubmit=${() => perform("POST", path`/volumes/${name}/export`, { boards: isKept ? [] : boards })}>
         <p>This copies it to a file on the server. A new guest or a template can start from that, under Images.</p>
       <//>`}
       <${Action} kind="small risky" label="Remove volume ${name}"

@@ -27,7 +27,7 @@ const FIRMWARE_DELAY_MS: u32 = 10_000;
 #[serde(deny_unknown_fields)]
 pub struct Policy {
     /// How long it waits for its lost board before it restarts elsewhere, in milliseconds. The default for a new guest
-    /// is 10,000 with firmware, where all boards support that, and otherwise 0.
+    /// is 10,000 with firmware, and otherwise 0.
     pub failover_delay_ms: Option<u32>,
     /// What it must answer, or else it is restarted: `tcp:22`, `http:8080/health` or `agent`.
     pub check: Option<String>,

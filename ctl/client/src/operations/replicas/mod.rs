@@ -390,8 +390,7 @@ pub(crate) fn move_note(view: &ClusterView, id: GuestId) -> Option<Text> {
 /// Waits until the replica of a guest on `board` is in sync, and reports the progress.
 ///
 /// # Errors
-/// The resync cannot complete: no copy is known to be current, or the board is out or cannot keep the replica. Before
-/// all boards support keepers, the guest also has to run.
+/// The resync cannot complete: no copy is known to be current, or the board is out or cannot keep the replica.
 pub fn wait_in_sync(
     client: &mut Client,
     id: GuestId,

@@ -58,7 +58,7 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     let has_given_up = |it| view.is_member(it) && !state.may_keep(id, it);
     let is_disputed = !state.is_shutting_down() && set.boards.iter().all(has_given_up);
     let is_unused = set.generation == 0 && !set.forced && !is_disputed;
-    if !state.is_kept_by_boards(id) || is_unused && !awaits_keeper(view, id) {
+    if is_unused && !awaits_keeper(view, id) {
         return lacking_copies(view, id);
     }
     if !state.in_sync(id).is_empty() {
@@ -209,14 +209,11 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<Text> {
     let holder = Some(set.first)
         .filter(|it| current.has(*it))
         .or(current.iter().next());
-    let is_kept = view.state.is_kept_by_boards(id);
-    let start = text!("`hearth guest start {name}`, and stop it again when all is well");
+
     let advice = match holder {
         None => text!("Put the disk back, or restore a backup (`hearth backup list`)"),
-        Some(_) if is_kept && !is_unused => "The boards are rebuilding it".into(),
-        Some(_) if !is_kept && (!is_unused || missing.is_empty()) => text!(
-            "Until all boards run this release, only a running guest's copies are rebuilt: run {start}"
-        ),
+        Some(_) if !is_unused => "The boards are rebuilding it".into(),
+
         Some(holder)
             if view.state.manager(id) == Manager::File
                 && !missing.is_empty()
@@ -227,13 +224,8 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<Text> {
         }
         // The first use of volumes needs every copy, unless an operator has chosen one.
         Some(holder) => text!(
-            "Run `hearth volume force {name} --board {}`{}",
-            view.board_name(holder),
-            if is_kept {
-                Text::default()
-            } else {
-                text!(" and {start}")
-            }
+            "Run `hearth volume force {name} --board {}`",
+            view.board_name(holder)
         ),
     };
     Some(text!(

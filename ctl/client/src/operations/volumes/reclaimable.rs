@@ -9,6 +9,7 @@ use hearth_pack::Size;
 use super::disks::{Disk, VolumeInfo, disk_of, disks};
 use super::inventory::VolumeRole;
 use super::source::newest_copies;
+use crate::operations::replicas::board_names;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::plan::loss::{Loss, LossKind};
 use crate::{Advice, Client, ClusterView, Result, Text};
@@ -171,6 +172,9 @@ fn losses_with(
     };
     let kept = (view.state.kept_volumes())
         .filter(|it| newest_copies(it, disks).has(board) && !has_equal_elsewhere(it));
+    let (is_silent, id) = (!view.answers(board), board);
+    let uncompared = (view.state.kept_volumes())
+        .filter(|it| is_silent && it.current.has(id) && !leaving.covers(it.current));
     let is_last_copy = |volume: &&Volume| {
         let complete = view.state.current_copies(volume, true);
         let usable = view.state.boards_of(volume) & view.state.with_data(volume.guest);
@@ -197,5 +201,14 @@ fn losses_with(
         );
         Loss::new(LossKind::Volume, name, text).on(&board)
     };
-    kept.chain(foreign).map(loss).collect()
+    // The other boards may have got old disks, which only a comparison with this one would show.
+    let uncompared = uncompared.map(|kept| {
+        let (name, others) = (&kept.name, board_names(view, kept.current - leaving));
+        let text = text!(
+            "the kept volume {name} loses its copy on {board}, which does not answer, so it cannot be compared with \
+             that on {others}"
+        );
+        Loss::new(LossKind::Replica, name.as_str(), text).on(&board)
+    });
+    kept.chain(foreign).map(loss).chain(uncompared).collect()
 }

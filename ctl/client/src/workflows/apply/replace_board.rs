@@ -13,6 +13,7 @@ use crate::cluster::key_guard::server_guest;
 use crate::operations::lock;
 use crate::operations::volumes::reclaimable::left_on;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
+use crate::plan::loss::LossKind;
 use crate::plan::planned::Planned;
 use crate::workflows::kept_config;
 use crate::{Client, ClusterView, Code, Loss, Result, WithCode as _};
@@ -53,6 +54,7 @@ impl Request for ReplaceBoardRequest {
         let mut effects = Effects::step(step).losing_in(&view, Loss::paused_on(&view, board));
         // The old hardware is gone, and its disk with it, so there is nothing left to ask about.
         let gone = left_on(client, &view, BoardSet::of(board), GuestSet::EMPTY)?.into_iter();
+        let gone = gone.filter(|it| it.kind == LossKind::Volume);
         effects.steps.extend(
             gone.map(|it| text!("the kept volume {} goes with the old hardware", it.subject)),
         );

@@ -9,6 +9,7 @@ use super::planner::Planner;
 use super::types::{Compared, Configured};
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::{VolumeCopy, VolumeRole, name_list};
+use crate::operations::volumes::source::newest_copies;
 use crate::operations::volumes::temporary::to_temporary;
 use crate::plan::executor::refusal;
 use crate::{Code, Error, Result};
@@ -128,14 +129,33 @@ impl Planner<'_> {
         }
     }
 
+    /// The boards that answer, and may have the newest data of a kept volume of that name.
+    pub(super) fn newest_kept(&self, name: &VolumeName) -> BoardSet {
+        let kept = self
+            .view
+            .state
+            .kept_volumes()
+            .filter(|it| it.name == name.as_str());
+        kept.fold(BoardSet(0), |all, it| {
+            all | newest_copies(it, &self.disks) & self.copies_of(name, it.id)
+        })
+    }
+
     /// The refusal because `others`, which are not the guest's boards, may have the data that it is to get.
     pub(super) fn newer_elsewhere(&self, volume: &Configured, others: BoardSet) -> Error {
         let name = &volume.name;
-        let other = others.iter().next().map(|it| self.view.board_name(it));
-        let other = other.unwrap_or_default();
+        let board = others.iter().next().unwrap_or_default();
+        let other = self.view.board_name(board);
+        let otherwise = match self.newest_kept(name).has(board) {
+            true => text!(
+                "choose another `volume`, whose `image` can be the file from `hearth volume export {name} FILE --board \
+                 {other}`"
+            ),
+            false => text!("remove that volume (`hearth volume remove {name} --board {other}`)"),
+        };
         let why = text!(
             "{other} has a volume {name}, too, which nobody uses and which may have the newest data: give the guest \
-             `board = \"{other}\"`, or remove that volume (`hearth volume remove {name} --board {other}`)"
+             `board = \"{other}\"`, or {otherwise}"
         );
         refusal(Code::Conflict, why)
     }

@@ -195,6 +195,11 @@ impl Planner<'_> {
                 return None;
             }
             self.fill(volume, kept)
+        } else if can_move
+            && !is_anothers
+            && let Some(board) = self.home_of_kept(volume, holders)
+        {
+            self.fill(volume, BoardSet::of(board))
         } else if !is_local && !is_anothers && holders.iter().all(|it| may_have_copy(volume, it)) {
             // Volumes that exist stay where they are, also those of an interrupted run.
             holders
@@ -205,6 +210,18 @@ impl Planner<'_> {
         let home = home.or(boards.iter().next())?;
         (boards.len() == volume.copies && boards.covers(kept))
             .then_some(ChosenBoards { home, all: boards })
+    }
+
+    /// A board with the newest data of all kept volumes that a new guest names, if it would otherwise get no such board.
+    fn home_of_kept(&self, volume: &Configured, holders: BoardSet) -> Option<BoardId> {
+        let newest = self.siblings(volume).map(|it| self.newest_kept(&it.name));
+        let newest = newest
+            .filter(|it| !it.is_empty())
+            .reduce(|all, it| all & it)?;
+        let is_needless = !(newest & volume.boards).is_empty()
+            || volume.kind != VolumeKind::Local && holders.len() == volume.copies;
+        let mut allowed = newest.iter().filter(|it| may_have_copy(volume, *it));
+        allowed.next().filter(|_| !is_needless)
     }
 
     /// The boards for a guest's local volumes once they are replicated.
