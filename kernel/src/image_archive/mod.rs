@@ -101,6 +101,10 @@ impl Entry {
             Condition::Missing => None,
             // After a power cut, this saves guests the time that the cluster takes to form.
             Condition::Unread | Condition::Damaged if self.is_affordable() => Some(Action::Load),
+            // An operator who has lost the configuration may know the address of this board alone.
+            Condition::Good if self.is_affordable() && cluster?.configuration() == Some(digest) => {
+                Some(Action::Load)
+            }
             // Any other takes memory only when a guest here needs it, or no other board holds it.
             _ => (!cluster?.is_spare(digest, context.board)).then_some(Action::Load),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use cluster_proto::manifest::{Digest, MAX_BOARDS};
 use hearth_common::private::{Access, PartialFile};
@@ -16,14 +17,19 @@ use super::folder::{self, Folder, create_parent, is_inside};
 use super::incoming::{Incoming, Owner};
 use super::{Bundle, Kept, KeptFile, packaged, references};
 use crate::cluster::connection::parse_name;
+use crate::cluster::wait::wait_until;
 use crate::operations::firmware::download::{download, download_to};
 use crate::operations::firmware::pins;
 use crate::operations::lock;
 use crate::operations::replicas::board_names;
-use crate::{Client, ClusterConfig, ClusterView, Code, ConfigSource, Environment, Error, Result};
+use crate::{
+    Client, ClusterConfig, ClusterView, Code, ConfigSource, Environment, Error, Result, Text,
+};
 
 /// The folder for files that the configuration had outside its own.
 const OUTSIDE_FOLDER: &str = "files";
+/// How long the board that is asked may take to get the configuration from another.
+const FETCH_WAIT: Duration = Duration::from_secs(15);
 
 /// Asks for a cluster's configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -54,6 +60,7 @@ pub struct Pulled {
 /// No board answers or has a configuration, or a file exists with other contents.
 pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let client = &mut connect(request, &environment)?;
+    wait_until(client, Some(FETCH_WAIT), &mut describe_fetch)?;
     let view = client.view()?;
     let kept = fetch_newest(client, &view)?;
     if kept.bundle.secrets.is_some() {
@@ -103,6 +110,21 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     pins::record(client, &view)?;
     take_applied_edition(client, &view)?;
     Ok(answer)
+}
+
+/// A board that has just joined has yet to fetch the configuration from the others.
+fn describe_fetch(view: &ClusterView) -> Vec<Text> {
+    let mut images = view.state.images.iter();
+    let image = images.find(|it| view.state.configuration() == Some(&it.digest));
+    let holders = image.map(|it| it.holders()).unwrap_or_default();
+    let is_elsewhere = !holders.is_empty() && !holders.iter().any(|it| view.answers(it));
+    let text = || {
+        text!(
+            "waiting for the configuration from {}",
+            board_names(view, holders)
+        )
+    };
+    Vec::from_iter(is_elsewhere.then(text))
 }
 
 /// The kept configuration, or that of a boot package if it is newer. A command may have ended before it could store its
