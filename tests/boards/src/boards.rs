@@ -191,6 +191,14 @@ impl Boards {
         self.cluster.drops = Box::new(move |_| u128::from(now_micros().0) < end_us);
     }
 
+    /// Loses every frame to and from one board for this long, as when its cable is replugged.
+    pub fn cut_cable(&mut self, board: usize, duration: Duration) {
+        let end_us = (self.now() + duration).as_micros();
+        self.cluster.drops = Box::new(move |hop| {
+            [hop.from, hop.to].contains(&Some(board)) && u128::from(now_micros().0) < end_us
+        });
+    }
+
     /// Loses this share of the frames to and from the tool, at random.
     pub fn lose_tool_frames(&mut self, percent: u32) {
         self.cluster.drops = Box::new(move |hop| {

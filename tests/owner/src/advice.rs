@@ -106,7 +106,7 @@ impl Owner {
         }
         let is_exhausted =
             results.contains(&Followed::Done) && !results.contains(&Followed::Failed);
-        Rule::AdviceLeadsSomewhere.ensure(!is_exhausted || !self.faults.is_empty(), || {
+        Rule::AdviceLeadsSomewhere.ensure(!is_exhausted, || {
             format!(
                 "`hearth {line}` is refused again after its advice: {}",
                 refusal.message
@@ -169,7 +169,7 @@ impl Owner {
             self.allow_reboots_if(|it| guest.is_none_or(|meant| meant.mac == it.mac));
         }
         if cost == Cost::Deletion {
-            self.accept_deletion(advice, &line, &before, guest);
+            self.accept_deletion(advice, &line, &before, guest)?;
         }
         let held = guest.map(|it| self.oracle.contents_on_disks(it, &before));
         let outcome = self.terminal.run(&line);
@@ -256,7 +256,7 @@ impl Owner {
         line: &str,
         facts: &Facts,
         guest: Option<&Guest>,
-    ) {
+    ) -> Outcome {
         let (subject, named) = (
             advice.subject.as_deref().unwrap_or_default(),
             named_boards(line),
@@ -289,11 +289,17 @@ impl Owner {
                         .iter()
                         .any(|it| it == subject)
                 {
-                    // A guest that names it gets the best copy that is left, or a new one.
+                    let others = facts
+                        .boards
+                        .iter()
+                        .filter(|it| !named.is_empty() && !named.contains(it));
+                    let worse = others.filter_map(|it| stamp_on(*it, subject)).max();
+                    Rule::AdviceKeepsTheBestCopy.ensure(worse.is_none() || holders.is_empty(), || {
+                        format!("`hearth {line}` removes the current copy, and leaves one with {worse:?}")
+                    })?;
+                    // A guest that names it gets what is left, or a new one.
                     self.oracle.give_up(subject);
-                    let others = facts.boards.iter().filter(|it| !named.contains(it));
-                    let left = others.filter_map(|it| stamp_on(*it, subject)).max();
-                    let stamps = [NO_STAMP, IMAGE_STAMP].into_iter().chain(left);
+                    let stamps = [NO_STAMP, IMAGE_STAMP].into_iter().chain(worse);
                     self.oracle
                         .allow(&[(subject.into(), stamps.collect())].into());
                 }
@@ -301,6 +307,7 @@ impl Owner {
             (ActionId::BoardRemove, _) => boards::accept_removal(self, line),
             _ => {}
         }
+        Ok(())
     }
 
     /// Does what the command's answer asks of the owner.

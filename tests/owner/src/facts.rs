@@ -1,6 +1,7 @@
 //! Which guests and boards exist, read from the boards' memory and not through the tool.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardSet, Index};
 use cluster_proto::state::types::{Digest, EventKind, Phase, Reason, VolumeKind, Wanted};
@@ -77,11 +78,15 @@ pub struct Facts {
     pub guests: Vec<Guest>,
     /// The guests whose disks are all ephemeral, which `guests` leaves out.
     pub ephemeral_guests: Vec<(String, Mac)>,
+    /// Each kept volume with each board that is said to have all its data.
+    pub complete_copies: Vec<(String, usize)>,
     pub groups: Vec<String>,
     pub services: Vec<String>,
     /// The cluster's boards, by their numbers in the rack.
     pub boards: Vec<usize>,
     pub voters: Vec<usize>,
+    /// For each board, a number that changes whenever it joins again.
+    pub tenures: BTreeMap<usize, u64>,
 }
 
 impl Facts {
@@ -173,9 +178,18 @@ impl Facts {
                     index: state.index,
                     guests,
                     ephemeral_guests,
+                    complete_copies: Vec::from_iter(state.kept_volumes().flat_map(|it| {
+                        numbers(it.current)
+                            .into_iter()
+                            .map(|board| (it.name.to_string(), board))
+                    })),
                     groups: Vec::from_iter(state.groups().map(|it| it.1.spec.name.to_string())),
                     services: Vec::from_iter(state.services().map(|it| it.1.spec.name.to_string())),
                     boards: numbers(state.board_set()),
+                    tenures: state
+                        .boards()
+                        .map(|(_, it)| (rack::board_number(&it.name), it.tenure.0.into()))
+                        .collect(),
                     voters: numbers(state.membership.boards()),
                 }
             })

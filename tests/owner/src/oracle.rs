@@ -33,6 +33,7 @@ pub enum Rule {
     WellMeansAllCopies,
     WellMeansProgress,
     LostCopiesAreRebuilt,
+    GuestsOutliveTheirBoard,
     NoNeedlessReboot,
     HiccupsOnlyPause,
     RequestsKeepTheirWord,
@@ -218,6 +219,13 @@ impl Oracle {
         self.existing.remove(volume);
     }
 
+    /// The next volume of this name is a new one, unless one exists.
+    pub fn forget_deleted(&mut self, volume: &str) {
+        if !self.existing.contains_key(volume) {
+            self.contents.remove(volume);
+        }
+    }
+
     /// Checks every byte of each guest's copies and of the kept volumes. The cluster must be well.
     pub fn check_whole_volumes(&mut self, facts: &Facts) -> Result<(), Violation> {
         for guest in &facts.guests {
@@ -236,7 +244,11 @@ impl Oracle {
         }
         for name in self.kept_volumes(facts) {
             let holders = self.holders_of(facts, &name);
-            // A copy whose resync was interrupted may have the right first sector.
+            let mut complete = holders
+                .iter()
+                .filter(|it| facts.complete_copies.contains(&(name.clone(), **it)));
+            complete.try_for_each(|it| self.check_whole_copy(*it, &name))?;
+            // Any other copy may have the right first sector although its resync was interrupted.
             let results = holders.iter().map(|it| self.check_whole_copy(*it, &name));
             results.reduce(Result::or).unwrap_or_else(|| {
                 let accepted = self.accepted(&name);

@@ -112,6 +112,8 @@ pub struct Owner {
     pub drained: Vec<String>,
     /// How often each guest that has no reason to reboot has booted.
     boots: BTreeMap<Mac, u32>,
+    /// The names that renamed guests have had, and that no guest has now.
+    pub former_names: Vec<String>,
     names_used: u32,
 }
 
@@ -161,6 +163,7 @@ impl Owner {
             freed_name: None,
             drained: Vec::new(),
             boots: BTreeMap::new(),
+            former_names: Vec::new(),
             names_used: 0,
         }
     }
@@ -216,6 +219,13 @@ impl Owner {
     /// Whether the cluster has settled and has a quorum, and nothing has disturbed this step.
     pub fn is_calm(&self) -> bool {
         self.is_settled && !self.step.is_disturbed && Facts::read().has_quorum()
+    }
+
+    /// Whether no fault concerns any of a guest's boards.
+    pub fn is_spared(&self, guest: &Guest) -> bool {
+        self.faults
+            .iter()
+            .all(|it| !guest.boards.contains(&it.board))
     }
 
     pub fn allow_reboot(&mut self, guest: &Guest) {
@@ -314,7 +324,7 @@ impl Owner {
         Ok(true)
     }
 
-    /// Edits the file and applies it. An edit that is refused outright is taken back.
+    /// Edits the file and applies it. An edit that fails is taken back, unless only a mishap was in its way.
     pub fn edit_and_apply(
         &mut self,
         description: &str,
@@ -331,7 +341,7 @@ impl Owner {
             self.allow_all_reboots();
         }
         let is_applied = self.apply(restart, is_possible)?;
-        if !is_applied && !self.step.is_disturbed {
+        if !is_applied && !(is_possible && self.step.is_disturbed) {
             self.terminal.record("the edit is taken back");
             folder::set_configuration(&before);
         }
@@ -356,7 +366,7 @@ impl Owner {
                 self.oracle.exercise(guest, DOUBTFUL_IO_TIMEOUT)?;
             }
         }
-        // The owner of a guest that has just started may have found out only now that a copy needs a resync.
+        // A guest's first write may show its owner that a copy needs a resync. `status` has to say so at once.
         if self.faults.is_empty() && self.oracle.check_copies(&Facts::read()).is_err() {
             self.wait_until_well()?;
             self.oracle.check_copies(&Facts::read())?;

@@ -24,10 +24,18 @@ pub fn add(owner: &mut Owner) -> Outcome {
         "board add {name} --address 10.7.0.{}/24 --timeout 60{option}",
         board + 1
     );
-    let is_added = owner.request(&line, owner.faults.is_empty())?;
+    let before = Facts::read();
+    // Every board needs a new boot package.
+    let is_added = owner.request(&line, owner.boards_off().is_empty())?;
     let is_member = Facts::read().boards.contains(&board);
     Rule::RequestsKeepTheirWord
         .ensure(is_member || !is_added, || format!("{name} is not a member"))?;
+    if is_added && option.is_empty() && owner.is_calm() {
+        let is_due = |it: &&Guest| !it.has_pending_changes && owner.can_carry(it);
+        for guest in before.guests.iter().filter(is_due) {
+            owner.expect(&guest.name, "has a second copy", |it| it.copies() > 1)?;
+        }
+    }
     if !is_added && crate::folder::has("board", name) {
         finish_later(owner, &line)?;
     }
@@ -51,8 +59,11 @@ pub fn remove(owner: &mut Owner) -> Outcome {
     require(facts.boards.len() > 1)?;
     let board = owner.pick(facts.boards.iter().copied())?;
     let name = BOARD_NAMES[board];
-    let is_possible =
-        owner.faults.is_empty() && facts.guests.iter().all(|it| !it.has_pending_changes);
+    let is_possible = owner.boards_off().iter().all(|it| *it == board)
+        && facts
+            .guests
+            .iter()
+            .all(|it| !it.has_pending_changes && owner.can_carry(it));
     let line = format!("board remove {name}");
     accept_removal(owner, &line);
     let is_removed = owner.request(&line, is_possible)?;
@@ -124,7 +135,18 @@ fn restart_all(owner: &mut Owner, line: &str) -> Outcome<bool> {
             < 2
     };
     owner.allow_reboots_if(|it| is_small || is_stuck(it) || it.is_container);
-    owner.request(line, owner.faults.is_empty())
+    let (before, off) = (Facts::read(), owner.boards_off());
+    let is_finished = owner.request(line, off.is_empty())?;
+    // It cannot finish while a board is off, but has to upgrade the others.
+    if line.ends_with("--all") && owner.is_calm() {
+        let after = Facts::read();
+        let is_left = |it: &&usize| !off.contains(it) && after.tenures[*it] == before.tenures[*it];
+        let left = Vec::from_iter(before.boards.iter().filter(is_left));
+        Rule::PossibleRequestsWork.ensure(left.is_empty(), || {
+            format!("the boards {left:?} were not upgraded")
+        })?;
+    }
+    Ok(is_finished)
 }
 
 pub fn upgrade(owner: &mut Owner) -> Outcome {

@@ -77,7 +77,7 @@ fn try_image(
     let exits = is_broken.then(|| (folder::app_image(version).digest(), 1));
     rack::with(|it| it.boards.init.exits.extend(exits));
     owner.allow_reboot(guest);
-    let is_possible = is_new && !is_broken && owner.faults.is_empty();
+    let is_possible = is_new && !is_broken && owner.can_carry(guest);
     let outcome = match is_new {
         true => with_cached_write(owner, guest, |it| request(it, is_possible)),
         false => request(owner, is_possible),
@@ -113,7 +113,7 @@ pub fn update_init(owner: &mut Owner) -> Outcome {
     owner.allow_reboot(&guest);
     if owner.request(
         &format!("guest update {name} --init-only"),
-        owner.faults.is_empty(),
+        owner.can_carry(&guest),
     )? {
         owner.expect(name, "has another init, and the same image", |it| {
             it.init != guest.init && it.image == guest.image
@@ -144,7 +144,7 @@ fn expect_snapshot(owner: &Owner, guest: &Guest) -> Outcome {
 /// Checks the snapshot of an update. Sometimes the new container then writes, and the owner goes back.
 fn expect_way_back(owner: &mut Owner, guest: &Guest) -> Outcome {
     expect_snapshot(owner, guest)?;
-    if !owner.is_calm() || !owner.faults.is_empty() || owner.dice.bool() {
+    if !owner.is_calm() || !owner.can_carry(guest) || owner.dice.bool() {
         return Ok(());
     }
     let (name, contents) = (&guest.name, owner.oracle.contents_of(guest));
@@ -166,7 +166,7 @@ fn expect_way_back(owner: &mut Owner, guest: &Guest) -> Outcome {
 }
 
 fn use_project(owner: &mut Owner, guest: &Guest) -> Outcome {
-    let is_possible = guest.owner.is_some() && owner.faults.is_empty();
+    let is_possible = guest.owner.is_some() && owner.can_carry(guest);
     // The rig's init knows a guest by the name with which it has booted.
     let projects = || rack::with(|it| it.boards.init.compose.projects.len());
     for (verb, has_project) in [

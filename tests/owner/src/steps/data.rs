@@ -21,6 +21,10 @@ fn other_copies(owner: &mut Owner, guest: &Guest) -> Outcome<usize> {
     owner.pick(all.filter(|it| *it != guest.copies()))
 }
 
+fn can_have_copies(owner: &Owner, guest: &Guest, copies: usize) -> bool {
+    owner.can_carry(guest) && copies <= owner.usable_boards().len() && !guest.has_pending_changes
+}
+
 /// Gives the file the number of copies that a guest has, as `hearth volume copies` advises.
 pub fn note_copies(name: &str) {
     if let Some(guest) = Facts::read()
@@ -38,7 +42,7 @@ pub fn set_copies(owner: &mut Owner) -> Outcome {
         "volume copies {} {copies} --timeout 60",
         guest.first_volume()
     );
-    if owner.request(&line, owner.faults.is_empty() && !guest.has_pending_changes)? {
+    if owner.request(&line, can_have_copies(owner, &guest, copies))? {
         owner.expect(name, "has that many copies", |it| it.copies() == copies)?;
     }
     note_copies(name);
@@ -49,7 +53,7 @@ pub fn set_copies_by_file(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| folder::has("guest", &it.name))?;
     let (name, copies) = (&guest.name, other_copies(owner, &guest)?);
     let edit = |table: &mut Table| folder::set_copies(table, copies);
-    let is_possible = owner.faults.is_empty() && copies > 1 && !guest.has_pending_changes;
+    let is_possible = copies > 1 && can_have_copies(owner, &guest, copies);
     if !change_by_file(
         owner,
         &guest,
@@ -100,7 +104,7 @@ pub fn force(owner: &mut Owner) -> Outcome {
     let board = BOARD_NAMES[owner.pick(holders)?];
     let line = format!("volume force {} --board {board}", guest.name);
     owner
-        .request(&line, !guest.is_wanted && owner.faults.is_empty())
+        .request(&line, !guest.is_wanted && owner.can_carry(&guest))
         .map(drop)
 }
 
@@ -150,7 +154,10 @@ pub fn grow_by_file(owner: &mut Owner) -> Outcome {
 pub fn check(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| !it.is_container)?;
     let line = format!("volume check {} --timeout 60", guest.first_volume());
-    owner.request(&line, owner.faults.is_empty()).map(drop)
+    let has_all_to_compare = owner.is_spared(&guest) || owner.oracle.holders(&guest).len() > 1;
+    owner
+        .request(&line, owner.can_carry(&guest) && has_all_to_compare)
+        .map(drop)
 }
 
 pub fn export(owner: &mut Owner) -> Outcome {
@@ -222,7 +229,7 @@ pub fn adopt_foreign_volume(owner: &mut Owner) -> Outcome {
 /// Deletes a guest without its volumes, and exports the first one.
 pub fn use_kept_volume(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| !it.is_container)?;
-    let (volume, is_possible) = (guest.first_volume(), owner.faults.is_empty());
+    let (volume, is_possible) = (guest.first_volume(), owner.can_carry(&guest));
     if !delete_with(owner, &guest, "")? {
         return Ok(());
     }
@@ -237,7 +244,8 @@ pub fn use_kept_volume(owner: &mut Owner) -> Outcome {
 }
 
 pub fn add_template(owner: &mut Owner) -> Outcome {
-    owner.has_template |= owner.request("image add base seed.img", owner.faults.is_empty())?;
+    owner.has_template |=
+        owner.request("image add base seed.img", !owner.usable_boards().is_empty())?;
     Ok(())
 }
 
@@ -247,7 +255,7 @@ pub fn delete_template(owner: &mut Owner) -> Outcome {
         format!("image add {name} seed.img"),
         format!("image delete {name}"),
     ] {
-        owner.request(&line, owner.faults.is_empty())?;
+        owner.request(&line, !owner.usable_boards().is_empty())?;
     }
     Ok(())
 }
@@ -364,7 +372,7 @@ pub fn back_up(owner: &mut Owner) -> Outcome {
 pub fn restore_backup(owner: &mut Owner) -> Outcome {
     let (guest, _, contents) = pick_kept(owner, |it| it == BACKUP)?;
     let line = format!("backup restore {}", guest.name);
-    go_back(owner, &guest, &contents, &line, owner.faults.is_empty()).map(drop)
+    go_back(owner, &guest, &contents, &line, owner.can_carry(&guest)).map(drop)
 }
 
 /// Restores a backup as a further guest. That has the original's secrets, so it may boot only with `--start`.
@@ -376,7 +384,8 @@ pub fn restore_copy(owner: &mut Owner) -> Outcome {
     let (name, starts) = (owner.new_name("copy"), owner.dice.bool());
     let option = if starts { " --start" } else { "" };
     let line = format!("backup restore {} --as {name}{option}", original.name);
-    let is_possible = owner.faults.is_empty() && !original.has_pending_changes;
+    let is_possible =
+        original.copies() <= owner.usable_boards().len() && !original.has_pending_changes;
     let is_restored = owner.request(&line, is_possible)?;
     if is_restored {
         owner.expect(&name, "is a guest of its own, and runs if asked to", |it| {

@@ -6,10 +6,10 @@ use test_boards::FakeDisk;
 
 use super::guests::delete_with_volumes;
 use crate::coverage::State;
-use crate::facts::Facts;
+use crate::facts::{Facts, Guest};
 use crate::folder::{self, REPLACE_AFTER_S};
-use crate::oracle::{IMAGE_STAMP, Rule, stamp_on};
-use crate::owner::{Fault, FaultKind, Outcome, Owner, Stop, require};
+use crate::oracle::Rule;
+use crate::owner::{Fault, FaultKind, IO_TIMEOUT, Outcome, Owner, Stop, require};
 use crate::rack::{self, BOARD_NAMES, OUTAGE};
 
 /// How long the boards may take to rebuild a copy once it is due.
@@ -96,6 +96,7 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
             rack::sleep(REBUILD);
         }
     }
+    let has_quorum = Facts::read().has_quorum();
     for guest in Facts::read().guests {
         // A second copy that was only a pending change cannot be made without the first.
         let had_copies = before.guest(&guest.name).is_some_and(|it| it.copies() > 1);
@@ -106,6 +107,12 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
         Rule::LostCopiesAreRebuilt.ensure(!is_due || holders >= guest.copies(), || {
             format!("{} has {holders} of {} copies", guest.name, guest.copies())
         })?;
+        if guest.is_wanted && holders > 0 && has_quorum {
+            let has_answered = owner.oracle.exercise(&guest, IO_TIMEOUT)?;
+            Rule::GuestsOutliveTheirBoard.ensure(has_answered, || {
+                format!("{} has a current copy, but does not run", guest.name)
+            })?;
+        }
     }
     Ok(())
 }
@@ -181,9 +188,6 @@ fn swap_card(owner: &mut Owner, board: usize, card: FakeDisk, state: State) -> O
     });
     rack::sleep(BOOT);
     owner.is_settled = false;
-    // If the owner's template went with the cards, an old card may have a different one of that name.
-    let templates = Vec::from_iter(facts.boards.iter().filter_map(|it| stamp_on(*it, "@base")));
-    owner.has_template &= templates.is_empty() || templates.contains(&IMAGE_STAMP);
     for guest in facts.guests.iter().filter(|it| it.boards == [board]) {
         // On a blank card it must not run at all. Nothing can tell that an old card is old.
         if state == State::BlankCard {
@@ -222,8 +226,12 @@ pub fn restore_card(owner: &mut Owner) -> Outcome {
 
 /// Resets, stalls or unplugs the disks of any boards while the guests write. That must only delay them.
 pub fn upset_disks(owner: &mut Owner) -> Outcome {
-    let first = pick_victim(owner, 1)?;
-    let mut boards = Facts::read().boards;
+    if !owner.is_settled {
+        owner.settle()?;
+    }
+    require(owner.is_calm())?;
+    let mut boards = owner.usable_boards();
+    let first = owner.pick(boards.clone())?;
     boards.retain(|it| *it == first || owner.dice.u8(..3) == 0);
     let hiccup = owner.pick([Hiccup::Reset, Hiccup::Stall, Hiccup::Absence])?;
     let length = Duration::from_secs(owner.pick(HICCUP_SECONDS)?);
@@ -242,7 +250,8 @@ pub fn upset_disks(owner: &mut Owner) -> Outcome {
             }
         }
     };
-    let guests = Facts::read().guests;
+    let mut guests = Facts::read().guests;
+    guests.retain(|it| owner.can_carry(it));
     owner.oracle.write_during(&guests, || {
         set(true);
         rack::sleep(length);
@@ -253,7 +262,27 @@ pub fn upset_disks(owner: &mut Owner) -> Outcome {
     Ok(())
 }
 
-pub fn cut_network(owner: &mut Owner) -> Outcome {
+/// Restarts the switch, or replugs one board's cable.
+pub fn disturb_network(owner: &mut Owner) -> Outcome {
+    if owner.dice.bool() {
+        return cut_network(owner);
+    }
+    let facts = Facts::read();
+    let board = owner.pick(facts.boards)?;
+    // Only a guest that another board can take over has a reason to reboot.
+    let is_cut_off = |it: &Guest| facts.voters == [board] || it.owner == Some(board);
+    owner
+        .allow_reboots_if(|it| it.boards.len() > 1 && (is_cut_off(it) || it.destination.is_some()));
+    owner
+        .terminal
+        .record(format!("the cable of {} is replugged", BOARD_NAMES[board]));
+    rack::with(|it| it.boards.cut_cable(board, OUTAGE));
+    rack::sleep(OUTAGE);
+    owner.step.leaves = Some(State::Outage);
+    Ok(())
+}
+
+fn cut_network(owner: &mut Owner) -> Outcome {
     owner.terminal.record("the switch restarts");
     rack::with(|it| it.boards.cut_network(OUTAGE));
     rack::sleep(OUTAGE);

@@ -63,7 +63,11 @@ impl NewGuest {
     }
 
     fn with_disk(owner: &mut Owner) -> Outcome<Self> {
-        let template = owner.has_template.then_some(Source::Template);
+        // An old card may have a different template of that name, and the owner's may be out of reach.
+        let boards = Facts::read().boards.into_iter();
+        let found = Vec::from_iter(boards.filter_map(|it| stamp_on(it, "@base")));
+        let is_owners = found.is_empty() || found.contains(&IMAGE_STAMP);
+        let template = (owner.has_template && is_owners).then_some(Source::Template);
         let source = owner.pick([Source::Empty, Source::Image].into_iter().chain(template))?;
         Self::draw(owner, source)
     }
@@ -153,7 +157,7 @@ pub fn start(owner: &mut Owner) -> Outcome {
 
 /// Checks that a request which has ended `guest` has let it shut down first, or with `is_forced` has not.
 pub fn expect_shutdown(owner: &Owner, guest: &Guest, is_forced: bool) -> Outcome {
-    if guest.owner.is_none() || !owner.faults.is_empty() || !owner.is_calm() {
+    if guest.owner.is_none() || !owner.can_carry(guest) || !owner.is_calm() {
         return Ok(());
     }
     let name = &guest.name;
@@ -177,7 +181,7 @@ pub fn with_cached_write(
     guest: &Guest,
     request: impl FnOnce(&mut Owner) -> Outcome<bool>,
 ) -> Outcome<bool> {
-    let is_working = guest.owner.is_some() && owner.faults.is_empty() && owner.is_calm();
+    let is_working = guest.owner.is_some() && owner.can_carry(guest) && owner.is_calm();
     let written = (guest.is_container && is_working).then(|| owner.oracle.cache_write(guest));
     let has_succeeded = request(owner)?;
     rack::with(|it| it.boards.page_cache = None);
@@ -251,7 +255,7 @@ pub fn free_name(owner: &mut Owner, guest: &Guest) {
 
 /// Stops and deletes a guest, and returns whether that has succeeded.
 pub fn delete_with(owner: &mut Owner, guest: &Guest, options: &str) -> Outcome<bool> {
-    let (name, is_possible) = (&guest.name, owner.faults.is_empty());
+    let (name, is_possible) = (&guest.name, owner.can_carry(guest));
     owner.allow_reboot(guest);
     owner.step.may_delete.push(guest.mac);
     let volumes = guest
@@ -319,8 +323,13 @@ pub fn change_by_file(
 ) -> Outcome<bool> {
     let restarts = owner.dice.bool();
     // With --restart, `apply` also waits for the other guests that have pending changes.
-    let is_possible =
-        is_possible && owner.can_carry(guest) && (!restarts || owner.faults.is_empty());
+    let is_possible = is_possible
+        && owner.can_carry(guest)
+        && (!restarts
+            || Facts::read()
+                .guests
+                .iter()
+                .all(|it| !it.has_pending_changes || owner.can_carry(it)));
     let description = format!("{}: {description}", guest.name);
     let edit = || folder::edit_guest(&guest.name, edit);
     owner.edit_and_apply(&description, edit, restarts, is_possible)
@@ -354,11 +363,19 @@ fn can_get_disk(guest: &Guest) -> bool {
 
 pub fn add_disk(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(can_get_disk)?;
-    let line = format!(
-        "guest disk add {} {} --size 2M",
-        guest.name,
-        owner.new_name("disk")
-    );
+    // The name of a disk that was removed is the first choice, since its volume is kept.
+    let kept = owner.oracle.kept_volumes(&Facts::read());
+    let prefix = format!("{}-", guest.name);
+    let is_unused = |volume: &&String| guest.next_volumes.iter().all(|it| !it.starts_with(*volume));
+    let former = kept
+        .iter()
+        .filter(is_unused)
+        .find_map(|it| it.strip_prefix(&prefix));
+    let name = former
+        .filter(|it| it.starts_with("disk"))
+        .map_or_else(|| owner.new_name("disk"), String::from);
+    owner.oracle.forget_deleted(&format!("{prefix}{name}-2"));
+    let line = format!("guest disk add {} {name} --size 2M", guest.name);
     change(owner, &guest, &line, !guest.has_pending_changes).map(drop)
 }
 
@@ -426,9 +443,13 @@ pub fn revert(owner: &mut Owner) -> Outcome {
 
 pub fn rename(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
-    let name = owner.new_name("renamed");
+    let name = owner
+        .former_names
+        .pop()
+        .unwrap_or_else(|| owner.new_name("renamed"));
     if owner.request(&format!("guest rename {} {name}", guest.name), true)? {
         owner.expect(&name, "is the same guest", |it| it.mac == guest.mac)?;
+        owner.former_names.push(guest.name);
     }
     Ok(())
 }
@@ -444,9 +465,12 @@ pub fn clone(owner: &mut Owner) -> Outcome {
         &format!("guest clone {} {name}{option}", original.name),
         is_possible,
     )?;
+    // A power cut starts the original again, with its pending changes.
+    let restarted = Facts::read().guest(&original.name).cloned();
+    let restarted = restarted.expect("a clone leaves its original alone");
     if is_cloned {
         owner.expect(&name, "has as many copies as its original", |it| {
-            it.copies() == original.copies()
+            [original.copies(), restarted.copies()].contains(&it.copies())
         })?;
     }
     if let Some(clone) = Facts::read().guest(&name) {
@@ -462,8 +486,11 @@ pub fn clone(owner: &mut Owner) -> Outcome {
 pub fn migrate(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
     // A board may lack the memory for a container.
-    let is_possible = owner.faults.is_empty()
-        && Facts::read().boards.len() > 1
+    let usable = owner.usable_boards();
+    let is_other =
+        |it: &usize| guest.owner != Some(*it) && (guest.copies() == 1 || guest.boards.contains(it));
+    let is_possible = owner.can_carry(&guest)
+        && usable.iter().any(is_other)
         && guest.owner.is_some()
         && !guest.is_container
         && !guest.has_pending_changes;

@@ -119,7 +119,7 @@ pub const EVENTS: &[Kind] = &[
     kind("card images", 9, events::copy_cards),
     kind("old card", 12, events::restore_card),
     kind("disk hiccup", 8, events::upset_disks),
-    kind("outage", 2, events::cut_network),
+    kind("outage", 2, events::disturb_network),
     kind("power cut", 3, events::cut_power),
     kind("lost folder+config pull", 6, events::lose_folder),
 ];
