@@ -95,6 +95,29 @@ fn a_guest_waits_for_its_blank_volume_which_is_created_only_until_all_copies_exi
 }
 
 #[test]
+fn a_guest_gets_no_owner_that_has_yet_to_create_its_volume() {
+    let mut scene = Scene::with_blank(VolumeKind::Local);
+    let restore = Operation::Restore {
+        guest: GUEST,
+        id: MigrationId::of_file(5),
+        class: scene.0.board(SOURCE).unwrap().capacity.class,
+        to: None,
+    };
+    let why = Denied::NoData;
+    assert_eq!(scene.order(restore), Outcome::Refused { why });
+
+    scene.0.guest_mut(GUEST).unwrap().wanted = Wanted::Running;
+    let runs_on = |scene: &mut Scene, board| {
+        scene.run(GUEST, board);
+        scene.guest().phase == Phase::Running
+    };
+    assert!(!runs_on(&mut scene, SOURCE));
+    scene.confirm_on(SOURCE);
+    assert!(!runs_on(&mut scene, DESTINATION));
+    assert!(runs_on(&mut scene, SOURCE));
+}
+
+#[test]
 fn no_board_creates_a_volume_that_may_have_been_written() {
     let (guest, board) = (GUEST, SOURCE);
     let ends: [&dyn Fn(&mut Scene); 3] = [

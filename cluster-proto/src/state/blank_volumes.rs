@@ -5,8 +5,9 @@
 
 use super::ClusterState;
 use super::definition::Definition;
+use super::detached::VolumeFate;
 use super::guest::Revision;
-use super::records::{Denied, Phase, Reason};
+use super::records::{Denied, Phase};
 use super::volumes::{VOLUME_MIB_MAX, Volume, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId, VolumeId};
 
@@ -131,9 +132,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// After a reform the state may be old, and a guest may have written to any volume since.
     pub(super) fn doubt_blanks(&mut self) {
         self.volumes_mut().for_each(|it| it.is_blank = false);
+    }
+
+    /// The same goes for a group's member that seems never to have run. It leaves its volumes behind, and its group
+    /// adds another with the next log entry, whose position gives that one other IDs.
+    pub(super) fn doubt_new_members(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
             if self.is_new_member(id) && self.definition(id).stored().next().is_some() {
-                self.update(id, |it| it.reason = Reason::Reformed);
+                self.remove_guest(id, VolumeFate::Kept);
             }
         }
     }

@@ -11,6 +11,7 @@ use super::protection::Protection;
 use super::records::{Denied, Name, Phase, Wanted};
 use super::replicas::{ReplicaRequest, Replicas};
 use super::start_order::dependency_list;
+use super::volumes::VolumeKind;
 use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::wire::codec::record;
 
@@ -140,7 +141,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         definition: &Definition,
         protection: Protection,
     ) -> Result<(), Denied> {
-        if !definition.is_valid() {
+        let mut local = definition.volumes_of_kind(VolumeKind::Local);
+        if !definition.is_valid() || local.any(|it| Some(it.board) != definition.local_board()) {
             return Err(Denied::Invalid);
         }
         if definition.stored().any(|it| self.board(it.board).is_none()) {

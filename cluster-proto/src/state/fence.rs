@@ -93,7 +93,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.finish_shutdowns();
         // A majority has restarted, so the power has been off.
         self.resume_cluster(keeper);
+        // Groups would delete those that are stranded, and at this log position may add one with the same IDs.
+        self.doubt_new_members();
         self.reconcile();
+        self.doubt_new_members();
         self.drop_unusable_standbys();
     }
 }

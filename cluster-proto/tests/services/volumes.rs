@@ -63,6 +63,18 @@ fn members_get_volumes_of_their_own_on_different_boards() {
 }
 
 #[test]
+fn a_reform_replaces_the_members_that_may_have_written_to_new_volumes() {
+    let mut cluster = Cluster::with_volumes(VolumeKind::Local);
+    let before = cluster.member_volumes();
+    cluster.0.reform(BOARDS[0]);
+    cluster.record_pools(cluster.0.disks.pools);
+    let kept = Vec::from_iter(cluster.0.kept_volumes().map(|it| it.id));
+    assert!(before.iter().all(|it| kept.contains(&it.id)));
+    let after = cluster.member_volumes();
+    assert!(!after.is_empty() && after.iter().all(|it| !kept.contains(&it.id)));
+}
+
+#[test]
 fn only_the_removal_by_its_group_discards_a_members_volumes() {
     let mut cluster = Cluster::with_volumes(VolumeKind::Local);
     cluster.settle();

@@ -1,5 +1,5 @@
 //! Boards create and delete datasets to match their cluster states, amid the faults of a [`plan`]
-//! (`docs/internals/protocol.md`, "Creating and deleting volumes").
+//! (`docs/reference/replication.md`, "Creating and deleting volumes").
 //!
 //! The nodes, and the functions that say what a board has to do, are those that ship. Pools, guests and the operator
 //! are models. Nothing is replicated: a guest's in-sync set is its owner alone.
