@@ -53,6 +53,11 @@ await withPage(loginLink, async (page) => {
   await row("db").waitFor();
   await row("data").waitFor();
   await inspect(page, "data");
+  await button("Export", row("data")).click();
+  await answer("Export");
+  await section("Images");
+  await row("data.img").waitFor();
+  await section("Data");
   await button("Remove volume data").click();
   await sees("volume data of alpha is lost");
   await answer("Confirm");

@@ -86,11 +86,6 @@ pub fn upload_again(client: &mut Client, found: &FoundImage) -> Result<()> {
     upload_images(client, &view, Recipient::anywhere(&name), &[found])
 }
 
-/// Whether an image is needed, and no board holds it.
-pub(crate) fn is_lost(state: &FullClusterState, digest: &Digest) -> bool {
-    state.names_image(digest) && !is_held(state, digest)
-}
-
 /// Chooses the board for the upload: of those that answer and may run the guest, the one with the most memory left
 /// afterwards.
 pub fn upload_target(

@@ -12,7 +12,7 @@ use cluster_proto::state::types::{Digest, Image};
 use cluster_proto::wire::codec::whole;
 
 use super::wait::DISK_WAIT;
-use crate::cluster::images::{is_lost, upload_again};
+use crate::cluster::images::upload_again;
 use crate::{Client, ClusterView, Code, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ pub fn wait_for_uploads(client: &mut Client) -> Result<()> {
     let Err(error) = try_wait_for_uploads(client) else {
         return Ok(());
     };
-    let has_lost_any = |view: ClusterView| uploads.iter().any(|it| is_lost(&view.state, it));
+    let has_lost_any = |view: ClusterView| uploads.iter().any(|it| is_out_of_reach(&view, it));
     if client.view().is_ok_and(has_lost_any) {
         return Err(error.map_message(|why| {
             text!("the boards have lost an uploaded image: {why}. `hearth status` says what helps")
@@ -146,10 +146,16 @@ fn poll_pools(client: &mut Client, mut view: ClusterView, digests: &[Digest]) ->
     Ok(())
 }
 
+/// Whether an image is needed, and no board that is in the cluster holds it.
+fn is_out_of_reach(view: &ClusterView, digest: &Digest) -> bool {
+    let holders = find(view, digest).map(Image::holders).unwrap_or_default();
+    view.state.names_image(digest) && (holders & view.state.joined_boards()).is_empty()
+}
+
 /// A board may lose an upload before it is in a pool, as in a power cut. Returns whether any was lost.
 fn repeat_lost_uploads(client: &mut Client, view: &ClusterView) -> Result<bool> {
     let uploads = client.unconfirmed_images.iter();
-    let lost = uploads.filter(|it| is_lost(&view.state, it.0));
+    let lost = uploads.filter(|it| is_out_of_reach(view, it.0));
     let lost = Vec::from_iter(lost.map(|it| it.1.clone()));
     lost.iter().try_for_each(|it| upload_again(client, it))?;
     Ok(!lost.is_empty())

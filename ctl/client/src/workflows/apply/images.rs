@@ -5,7 +5,7 @@ use hearth_pack as pack;
 use hearth_pack::{FoundImage, FullClusterState};
 
 use super::step::{Change, Step};
-use crate::cluster::images::{is_held, is_lost, upload_again};
+use crate::cluster::images::{is_held, upload_again};
 use crate::cluster::pools::view_after_loading;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_durable;
@@ -14,12 +14,11 @@ use crate::{Client, ClusterView, Phrase, Result, Text};
 
 /// The images that the cluster state needs, that no board holds, and that this machine has.
 fn replacements(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<FoundImage> {
+    let is_lost =
+        |it: &&FoundImage| now.names_image(&it.image.digest.0) && !is_held(now, &it.image.digest.0);
     let stored = pins::lost_images(client, now).into_iter();
     let others = stored.filter(|stored| plan.images.iter().all(|it| it.image != stored.image));
-    let own = plan
-        .images
-        .iter()
-        .filter(|it| is_lost(now, &it.image.digest.0));
+    let own = plan.images.iter().filter(is_lost);
     own.cloned().chain(others).collect()
 }
 

@@ -34,7 +34,7 @@ pub fn is_in_file(client: &Client, guest: &str) -> Result<bool> {
 }
 
 /// Refuses to edit a guest to which the file gives a name that the cluster lacks. Its table would miss the edit.
-pub(super) fn refuse_unfinished_rename(client: &mut Client, guest: &str) -> Result<()> {
+pub(crate) fn refuse_unfinished_rename(client: &mut Client, guest: &str) -> Result<()> {
     let mut document = document_of(&Source::read(&client.config().path)?)?;
     let guests = tables(document.get_mut("guest"));
     let renamed = guests.iter().find(|it| has(**it, "was", guest));

@@ -42,6 +42,7 @@ use table::GuestTable;
 
 pub use backups::Backups;
 pub use file::is_in_file;
+pub(crate) use file::refuse_unfinished_rename;
 pub use request::{ContainerChange, Edit, EditRequest, NO_ADDRESS, NewDisk, NewNic, Settings};
 pub use show::{DiskSettings, GuestSettings, NicSettings, show};
 
@@ -124,7 +125,7 @@ impl Request for EditWithBackups {
     type Output = Edited;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
-        file::refuse_unfinished_rename(client, &self.request.guest)?;
+        refuse_unfinished_rename(client, &self.request.guest)?;
         self.prepare(client, None)
     }
 
@@ -171,7 +172,8 @@ impl Request for EditWithBackups {
                     require_leader(&view)?;
                 }
                 if !is_unchanged(client, &view, guest, &before)? {
-                    file.as_ref().map_or(Ok(()), FileEdit::finish)?;
+                    let renamed = file.as_ref().filter(|_| view.guest_name(guest) == new);
+                    renamed.map_or(Ok(()), FileEdit::finish)?;
                     return Err(Code::Conflict.error("the cluster has some of the change"));
                 }
                 file.as_ref().map_or(Ok(()), FileEdit::undo)?;

@@ -62,6 +62,9 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let client = &mut connect(request, &environment)?;
     wait_until(client, Some(FETCH_WAIT), &mut describe_fetch)?;
     let view = client.view()?;
+    if view.leader.is_none() {
+        client.note("the cluster has no leader, so another board may have a newer configuration");
+    }
     let kept = fetch_newest(client, &view)?;
     if kept.bundle.secrets.is_some() {
         return pull_shared(request, &kept, environment);
@@ -112,8 +115,11 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     Ok(answer)
 }
 
-/// A board that has just joined has yet to fetch the configuration from the others.
+/// A board that has just started shows an old state, and may have yet to fetch the configuration from the others.
 fn describe_fetch(view: &ClusterView) -> Vec<Text> {
+    if !view.is_current() {
+        return vec!["waiting for a leader".into()];
+    }
     let mut images = view.state.images.iter();
     let image = images.find(|it| view.state.configuration() == Some(&it.digest));
     let holders = image.map(|it| it.holders()).unwrap_or_default();

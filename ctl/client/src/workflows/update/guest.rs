@@ -21,6 +21,7 @@ use crate::operations::snapshots::{RollbackRequest, TakeSnapshotRequest, plan_ro
 use crate::plan::executor::{Effects, refusal, refuse_if_cancelled};
 use crate::workflows::compose::order;
 use crate::workflows::edit::image::{StoredImage, check_swap, swap_image};
+use crate::workflows::edit::refuse_unfinished_rename;
 use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Plan as _, Planned, Result, Text};
 
 pub(crate) struct GuestUpdate {
@@ -52,6 +53,9 @@ impl GuestUpdate {
     ) -> Result<(Effects, Prepared)> {
         let name = &request.guest;
         client.permit(view, guest, Use::Stop)?;
+        if !request.is_from_file {
+            refuse_unfinished_rename(client, name)?;
+        }
         if let Some(group) = view.state.group_of(guest).map(|it| view.group_name(it)) {
             let why = text!(
                 "{name} is a member of a group: `hearth guest update {group}` updates all members"

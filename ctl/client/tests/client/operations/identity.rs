@@ -305,6 +305,26 @@ fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost()
 }
 
 #[test]
+fn a_guest_with_one_copy_of_a_kept_volume_gets_the_newest() {
+    let (rig, mut client) = Rig::with_used_volume();
+    rig.power(ALPHA, false);
+    rig.wait_seconds(20);
+    rig.boards(|it| it.write("db", 0, b"last"));
+    delete_db(&rig, &mut client);
+    rig.power(ALPHA, true);
+    rig.wait_seconds(20);
+
+    rig.edit("copies = 2 }]", "copies = 1 }]\nboard = 'alpha'");
+    let refusal = apply(&mut client, false).unwrap_err();
+    let advice = Vec::from_iter(refusal.message.advice().iter().map(|it| &it.command));
+    assert_eq!(advice, ["hearth volume export data FILE --board beta"]);
+
+    rig.edit("board = 'alpha'", "");
+    apply(&mut client, false).unwrap();
+    assert_eq!(rig.read_db(), b"last");
+}
+
+#[test]
 fn an_edit_asks_before_it_adds_an_outdated_volume_unless_that_has_got_new_data() {
     let (rig, mut client) = with_outdated_volume();
     rig.edit("volume = 'data'", "volume = 'other'");

@@ -359,6 +359,23 @@ fn new_board_gets_the_gateway_that_leads_to_the_time_server() {
 }
 
 #[test]
+fn removing_a_dead_board_names_the_kept_volumes_that_cannot_be_compared() {
+    let home = Home::new();
+    home.add(&mut home.rig.connect(), BETA).unwrap();
+    let client = &mut home.rig.connect();
+    let request = request!("name": "both", "bytes": MIB, "boards": ["alpha", "beta"]);
+    let plan = hearth_client::volumes::plan_create(client, request).unwrap();
+    plan.execute(client).unwrap();
+    home.rig.power(BETA, false);
+    let plan = plan_remove_board(client, request!("name": "beta"), &home).unwrap();
+    let losses = plan.preview().destroys.concat();
+    assert!(
+        losses.contains("volume both loses its copy on beta"),
+        "{losses}"
+    );
+}
+
+#[test]
 fn removing_a_board_names_the_kept_and_foreign_volumes_that_leave_with_it() {
     let home = Home::new();
     let client = &mut home.rig.connect();

@@ -146,6 +146,18 @@ impl Planner<'_> {
         let name = &volume.name;
         let board = others.iter().next().unwrap_or_default();
         let other = self.view.board_name(board);
+        let namesakes = self
+            .view
+            .state
+            .kept_volumes()
+            .filter(|it| it.name == name.as_str());
+        if namesakes.count() > 1 {
+            let why = text!(
+                "several volumes {name} are kept, one of them on {other} (`hearth volume list`): choose another \
+                 `volume`, or remove those that you do not mean (`hearth volume remove {name} --board BOARD`)"
+            );
+            return refusal(Code::Conflict, why);
+        }
         let otherwise = match self.newest_kept(name).has(board) {
             true => text!(
                 "choose another `volume`, whose `image` can be the file from `hearth volume export {name} FILE --board \

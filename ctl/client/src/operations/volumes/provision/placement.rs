@@ -220,8 +220,12 @@ impl Planner<'_> {
             .reduce(|all, it| all & it)?;
         let is_needless = !(newest & volume.boards).is_empty()
             || volume.kind != VolumeKind::Local && holders.len() == volume.copies;
+        // Guests on different boards may use one name for different volumes.
+        let is_shared = self.siblings(volume).any(|own| {
+            (self.configured.iter()).any(|it| it.name == own.name && it.guest != own.guest)
+        });
         let mut allowed = newest.iter().filter(|it| may_have_copy(volume, *it));
-        allowed.next().filter(|_| !is_needless)
+        allowed.next().filter(|_| !is_needless && !is_shared)
     }
 
     /// The boards for a guest's local volumes once they are replicated.

@@ -205,6 +205,9 @@ pub fn refusal(
                 Text::join(verdicts, "; ")
             )
         }
+        Denied::NoData => {
+            text!("its board has yet to create the volumes of {name}: see `hearth why {name}`")
+        }
         other => words::denied(other),
     }
 }

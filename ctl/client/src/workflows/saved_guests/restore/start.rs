@@ -14,6 +14,7 @@ use super::stream::{self, SendError};
 use crate::cluster::submit::{refusal_code, submit};
 use crate::cluster::words;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_stopped};
+use crate::operations::volumes::provision::await_blanks;
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::devices::SavedDisk;
 use crate::{Client, ClusterView, Code, Error, Result, Waited, WithCode as _};
@@ -48,6 +49,7 @@ enum StartError {
 impl Start<'_> {
     /// Resumes the guest. Returns `None` if that was cancelled, and the guest is stopped.
     pub fn run(&self, client: &mut Client) -> Result<Option<Resumed>> {
+        await_blanks(client, &[self.guest])?;
         let mut disks = self.disks.clone();
         loop {
             let (board, stream) = assign_owner(client, self.id, self.contents, self.to)?;
