@@ -11,9 +11,11 @@ use std::process::Command;
 /// an old card. In the next six, a local volume grows while further copies are pending, a guest gets a third copy just
 /// after its first start, a board leaves whose kept volume has its other copy on an old card, an old card has a foreign
 /// namesake of one of a container's volumes, and a power cut loses an image that `apply` has just uploaded, with one
-/// board and with three. In the last four, a power cut interrupts a rename, a guest loses a disk at a late restart, a
-/// stopped guest's volume is still being created, and a guest migrates during a check of its volumes.
-const SEEDS: [u32; 23] = [
+/// board and with three. In the next four, a power cut interrupts a rename, a guest loses a disk at a late restart, a
+/// stopped guest's volume is still being created, and a guest migrates during a check of its volumes. In the last
+/// four, the configuration is pulled from a board that has just restarted, a dead board leaves with a kept volume, a
+/// clone's original gets a pending copy, and a foreign namesake blocks a volume that its guest is about to give up.
+const SEEDS: [u32; 27] = [
     3,
     5,
     6,
@@ -37,6 +39,10 @@ const SEEDS: [u32; 23] = [
     166_678_789,
     269_360_498,
     269_360_542,
+    986_683_695,
+    43_948_467,
+    713_292_686,
+    138_957_123,
 ];
 
 #[test]

@@ -12,6 +12,7 @@ use super::disks::{
     name_list, no_disk, volume_name,
 };
 use super::identity::delete_kept;
+use super::inventory::VolumeRole;
 use super::relocate::move_in_progress;
 use super::task::{removal, run_task};
 use crate::cluster::words::listed;
@@ -171,8 +172,14 @@ impl Removal {
         let mut copies = Vec::new();
         for board in boards {
             let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
-            refuse_until_restart(&view, &name, board)?;
-            refuse_until_moved(&view, &name, board)?;
+            // A foreign dataset only shares the name of the guest's volume.
+            if disk
+                .any_volume(&name)
+                .is_none_or(|it| it.role != VolumeRole::Foreign)
+            {
+                refuse_until_restart(&view, &name, board)?;
+                refuse_until_moved(&view, &name, board)?;
+            }
             copies.push(UnusedCopy {
                 board,
                 volume: disk.check_removable(&name)?.clone(),
