@@ -131,7 +131,8 @@ fn a_refused_draft_changes_nothing() {
     };
     for (last, why) in [
         (oversized, Denied::Invalid),
-        (volume("lost", VolumeKind::Local, 3), Denied::Unknown),
+        (volume("far", VolumeKind::Local, 1), Denied::Invalid),
+        (volume("lost", VolumeKind::Replicated, 3), Denied::Unknown),
         (volume("data0", VolumeKind::Replicated, 0), Denied::Taken),
         (volume("data0", VolumeKind::Local, 0), Denied::Taken),
     ] {

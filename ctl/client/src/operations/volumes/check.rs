@@ -159,8 +159,8 @@ impl Request for CheckRequest {
 }
 
 impl CheckRequest {
-    /// Compares the copies, and starts again on the guest's new board if a migration interrupts that. A repair does not,
-    /// since its plan has named the board whose blocks win.
+    /// Compares the copies, and starts again on the guest's new board if a migration interrupts that. A repair does
+    /// not, since its plan has named the board whose blocks win.
     fn compare_across_moves(
         &self,
         client: &mut Client,

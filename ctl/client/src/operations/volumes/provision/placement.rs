@@ -212,7 +212,7 @@ impl Planner<'_> {
             .then_some(ChosenBoards { home, all: boards })
     }
 
-    /// A board with the newest data of all kept volumes that a new guest names, if it would otherwise get no such board.
+    /// A board with the newest data of all kept volumes that a new guest names, unless it gets one anyway.
     fn home_of_kept(&self, volume: &Configured, holders: BoardSet) -> Option<BoardId> {
         let newest = self.siblings(volume).map(|it| self.newest_kept(&it.name));
         let newest = newest
