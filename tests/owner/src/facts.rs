@@ -188,7 +188,7 @@ impl Facts {
                     boards: numbers(state.board_set()),
                     tenures: state
                         .boards()
-                        .map(|(_, it)| (rack::board_number(&it.name), it.tenure.0.into()))
+                        .map(|(_, it)| (rack::board_number(&it.name), it.tenure.0))
                         .collect(),
                     voters: numbers(state.membership.boards()),
                 }
