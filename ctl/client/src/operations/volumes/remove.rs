@@ -1,7 +1,7 @@
 //! Removes an unused volume.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::state::types::DetachedVolume;
+use cluster_proto::state::types::{DetachedVolume, VolumeFate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
@@ -11,7 +11,7 @@ use super::disks::{
     VolumeInfo, attachments, board_ids, claims, disk_of, expected_boards, hosts, marked_disks,
     name_list, no_disk, volume_name,
 };
-use super::identity::delete_kept;
+use super::identity::{delete_kept, record};
 use super::inventory::VolumeRole;
 use super::relocate::move_in_progress;
 use super::task::{removal, run_task};
@@ -242,6 +242,7 @@ impl Removal {
         }
         refuse_if_cancelled(client)?;
         for kept in self.kept() {
+            self.record_former_copies(client, kept)?;
             delete_kept(client, kept, self.scope)?;
         }
         let others = self
@@ -250,6 +251,22 @@ impl Removal {
             .filter(|it| self.kept().all(|kept| kept.id != it.volume.id));
         let boards = Vec::from_iter(others.map(|it| it.board));
         run_task(client, &self.view, &boards, removal(&self.name))
+    }
+
+    /// If a kept volume loses all its boards, its former copies elsewhere would become foreign, and nothing would say
+    /// that they are outdated.
+    fn record_former_copies(&self, client: &mut Client, kept: &DetachedVolume) -> Result<()> {
+        if !self.scope.covers(kept.boards) || self.scope.covers(self.view.state.board_set()) {
+            return Ok(());
+        }
+        let disks = marked_disks(client, &self.view, &[])?.into_iter();
+        let holders = disks.filter(|it| it.1.volumes.iter().any(|copy| copy.id == kept.id));
+        let former = holders.map(|it| it.0).collect::<BoardSet>() - self.scope;
+        if former.is_empty() {
+            return Ok(());
+        }
+        let volume = (&self.name, kept.id, VolumeFate::KeptOutdated);
+        record(client, volume, kept.boards | former, kept.current)
     }
 
     pub(super) fn answer(&self, bytes: Option<u64>) -> VolumeChanged {

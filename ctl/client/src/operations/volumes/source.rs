@@ -133,6 +133,15 @@ pub fn choose(
             "the volume {name} on {} may be outdated: a copy that may have been newer is gone",
             names(&boards)
         ));
+    } else if matches!(found[0].role, VolumeRole::Former | VolumeRole::Foreign) {
+        let what = match found[0].role {
+            VolumeRole::Former => "a former copy",
+            _ => "unknown to the cluster",
+        };
+        warn(format!(
+            "the volume {name} on {} is {what}, and may be outdated",
+            names(&boards)
+        ));
     }
     let are_in_sync = set.is_some_and(|set| boards.iter().all(|it| set.on(*it).is_some()));
     // Versions also show what was done to a disk while its board was off.

@@ -322,6 +322,14 @@ fn a_guest_with_one_copy_of_a_kept_volume_gets_the_newest() {
     rig.edit("board = 'alpha'", "");
     apply(&mut client, false).unwrap();
     assert_eq!(rig.read_db(), b"last");
+
+    // Alpha's former copy is all that is left once beta's is removed.
+    delete_db(&rig, &mut client);
+    let removal = plan_remove(&mut client, request!("name": "data", "boards": ["beta"]));
+    removal.unwrap().execute(&mut client).unwrap();
+    let plan = plan_apply(&mut client, request!()).unwrap();
+    let losses = plan.preview().destroys.concat();
+    assert!(losses.contains("on alpha may be outdated"), "{losses}");
 }
 
 #[test]
