@@ -6,6 +6,7 @@ pub mod data;
 pub mod ephemeral;
 pub mod events;
 pub mod guests;
+mod services;
 
 use crate::owner::{Outcome, Owner};
 
@@ -65,11 +66,11 @@ pub const REQUESTS: &[Kind] = &[
     on_guest("migrate", 3, guests::migrate),
     on_guest("protect", 2, guests::protect),
     on_guest("scale", 2, guests::scale),
-    kind("apply+group", 2, guests::add_group),
-    kind("group", 4, guests::roll_group),
-    kind("apply+no group", 4, guests::remove_group),
-    on_guest("service create", 2, guests::create_service),
-    kind("service delete", 6, guests::delete_service),
+    kind("apply+group", 2, services::add_group),
+    kind("group", 4, services::roll_group),
+    kind("apply+no group", 4, services::remove_group),
+    on_guest("service create", 2, services::create_service),
+    kind("service delete", 6, services::delete_service),
     on_guest("volume copies", 4, data::set_copies),
     on_guest("apply+copies", 4, data::set_copies_by_file),
     on_guest("volume move", 3, data::move_copy),
