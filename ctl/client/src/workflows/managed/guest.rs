@@ -15,8 +15,9 @@ use crate::operations::load::{check_unstored, without_lines};
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, disks, expected_boards, no_disk, volume_name};
+use crate::operations::volumes::{AdoptRequest, plan_adopt};
 use crate::workflows::apply::GuestChanges;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Plan as _, Result};
 
 /// Has Kubernetes manage a guest that somebody else has made.
 ///
@@ -64,11 +65,29 @@ pub fn apply_guest(
     had_volumes: &[VolumeCopies],
 ) -> Result<()> {
     let wanted = template.volumes().map(|it| it.volume_name(name));
-    let kept = wanted.filter(|name| had_volumes.iter().any(|it| it.name == *name));
-    require_volumes(client, name, &Vec::from_iter(kept))?;
+    let (kept, new): (Vec<_>, Vec<_>) =
+        wanted.partition(|name| had_volumes.iter().any(|it| it.name == *name));
+    require_volumes(client, name, &kept)?;
+    adopt_for_new_guest(client, name, new)?;
     with_changes(client, name, template, |client, changes| {
         changes.run(client)
     })
+}
+
+/// Adopts the foreign volumes that a new guest names. Its first order is recorded only if the site has no such volume,
+/// or the manifest takes that over. So any other is from an operator that ended before it could record its upload.
+fn adopt_for_new_guest(client: &mut Client, guest: &str, volumes: Vec<String>) -> Result<()> {
+    if volumes.is_empty() || client.view()?.guest_named(guest).is_ok() {
+        return Ok(());
+    }
+    for name in volumes {
+        let boards = Vec::new();
+        // Usually there is none. The plan of the guest explains one that cannot be adopted.
+        if let Ok(plan) = plan_adopt(client, &AdoptRequest { name, boards }) {
+            plan.execute(client)?;
+        }
+    }
+    Ok(())
 }
 
 /// Refuses to create a guest again without the volumes that it has had.
