@@ -75,6 +75,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.detached.iter().filter(|it| it.is_kept())
     }
 
+    /// Those of them that have this name.
+    pub fn kept_named(&self, name: &str) -> impl DoubleEndedIterator<Item = &DetachedVolume> {
+        self.kept_volumes().filter(move |it| it.name == name)
+    }
+
     /// The boards that have yet to delete a volume of this name.
     #[must_use]
     pub fn boards_deleting(&self, name: &str) -> BoardSet {

@@ -45,8 +45,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// The newest kept volume of this name that has a copy on one of `boards`.
     fn kept_on(&self, name: &str, boards: BoardSet) -> Option<&DetachedVolume> {
-        let mut kept = self.kept_volumes().rev();
-        kept.find(|it| it.name == name && !(it.boards & boards).is_empty())
+        (self.kept_named(name)).rfind(|it| !(it.boards & boards).is_empty())
     }
 
     /// The ID of the attached or else the kept volume of this name that has a copy on one of `boards`.

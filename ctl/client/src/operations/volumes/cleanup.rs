@@ -34,8 +34,8 @@ pub fn remove_when_released(
     board: BoardId,
 ) -> Result<()> {
     let now = client.view()?;
-    let mut kept = now.state.kept_volumes();
-    if let Some(kept) = kept.find(|it| it.name == name.as_str() && it.boards.has(board)) {
+    let mut kept = now.state.kept_named(name.as_str());
+    if let Some(kept) = kept.find(|it| it.boards.has(board)) {
         return delete_kept(client, kept, BoardSet::of(board));
     }
     let deadline = client.deadline(RELEASE_TIMEOUT);

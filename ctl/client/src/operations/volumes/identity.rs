@@ -202,9 +202,8 @@ impl Claim {
         });
         let (boards, complete) = (self.boards - left, self.complete - left);
         // The volume stays outdated in case its guest does not get it after all.
-        let mut outdated = view.state.kept_volumes().filter(|it| {
-            it.is_outdated() && it.name == self.name.as_str() && !(it.boards & boards).is_empty()
-        });
+        let kept = view.state.kept_named(self.name.as_str());
+        let mut outdated = kept.filter(|it| it.is_outdated() && !(it.boards & boards).is_empty());
         let fate = outdated.next().map_or(VolumeFate::Kept, |it| it.fate);
         let volume = (&self.name, volume_id, fate);
         record(client, volume, boards | complete, complete).and(marked)

@@ -147,8 +147,8 @@ impl Removal {
         };
         let kept = view
             .state
-            .kept_volumes()
-            .filter(|it| includes_away && it.name == name.as_str());
+            .kept_named(name.as_str())
+            .filter(|_| includes_away);
         let away = kept.flat_map(|it| (it.boards & scope).iter());
         let away: BoardSet = away.filter(|it| disk_of(&disks, *it).is_none()).collect();
         let holders = disks
@@ -196,11 +196,7 @@ impl Removal {
 
     /// The kept volumes that these copies belong to.
     fn kept(&self) -> impl Iterator<Item = &DetachedVolume> {
-        let named = self
-            .view
-            .state
-            .kept_volumes()
-            .filter(|it| it.name == self.name.as_str());
+        let named = self.view.state.kept_named(self.name.as_str());
         named.filter(|kept| {
             !(kept.boards & self.away).is_empty()
                 || self.copies.iter().any(|it| it.volume.id == kept.id)
@@ -265,7 +261,12 @@ impl Removal {
         if former.is_empty() {
             return Ok(());
         }
-        let volume = (&self.name, kept.id, VolumeFate::KeptOutdated);
+        // Deleting the complete copies marks the rest as outdated, but only where the state knows which those are.
+        let fate = match kept.current.is_empty() {
+            true => VolumeFate::KeptOutdated,
+            false => kept.fate,
+        };
+        let volume = (&self.name, kept.id, fate);
         record(client, volume, kept.boards | former, kept.current)
     }
 

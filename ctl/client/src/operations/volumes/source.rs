@@ -46,11 +46,7 @@ pub fn choose(
 ) -> Result<Vec<VolumeCopy>> {
     let is_named = |board: BoardId| named.contains(&board);
     let in_use = expected_boards(&view.state, name.as_str());
-    let kept = Vec::from_iter(
-        view.state
-            .kept_volumes()
-            .filter(|it| it.name == name.as_str()),
-    );
+    let kept = Vec::from_iter(view.state.kept_named(name.as_str()));
     let is_wanted = |board, volume: &VolumeInfo| match (&in_use[..], &kept[..]) {
         ([], []) => true,
         ([], _) => kept

@@ -275,8 +275,8 @@ fn a_kept_volume_whose_disk_has_lost_it_is_forgotten() {
     assert!(client.view().unwrap().state.detached.is_empty());
 }
 
-/// `data` is kept, and beta has just lost the only copy with its last write.
-fn with_outdated_volume() -> (Rig<RealBoards>, Client) {
+/// `data` is kept, and only beta has its last write.
+fn with_former_copy() -> (Rig<RealBoards>, Client) {
     let (rig, mut client) = Rig::with_used_volume();
     rig.power(ALPHA, false);
     rig.wait_seconds(20);
@@ -284,6 +284,12 @@ fn with_outdated_volume() -> (Rig<RealBoards>, Client) {
     delete_db(&rig, &mut client);
     rig.power(ALPHA, true);
     rig.wait_seconds(20);
+    (rig, client)
+}
+
+/// `data` is kept, and beta has just lost the only copy with its last write.
+fn with_outdated_volume() -> (Rig<RealBoards>, Client) {
+    let (rig, client) = with_former_copy();
     rig.boards(|it| it.delete(BETA, "data"));
     (rig, client)
 }
@@ -306,14 +312,7 @@ fn an_outdated_copy_does_not_pass_for_a_kept_volume_whose_complete_one_is_lost()
 
 #[test]
 fn a_guest_with_one_copy_of_a_kept_volume_gets_the_newest() {
-    let (rig, mut client) = Rig::with_used_volume();
-    rig.power(ALPHA, false);
-    rig.wait_seconds(20);
-    rig.boards(|it| it.write("db", 0, b"last"));
-    delete_db(&rig, &mut client);
-    rig.power(ALPHA, true);
-    rig.wait_seconds(20);
-
+    let (rig, mut client) = with_former_copy();
     rig.edit("copies = 2 }]", "copies = 1 }]\nboard = 'alpha'");
     let refusal = apply(&mut client, false).unwrap_err();
     let advice = Vec::from_iter(refusal.message.advice().iter().map(|it| &it.command));

@@ -131,11 +131,7 @@ impl Planner<'_> {
 
     /// The boards that answer, and may have the newest data of a kept volume of that name.
     pub(super) fn newest_kept(&self, name: &VolumeName) -> BoardSet {
-        let kept = self
-            .view
-            .state
-            .kept_volumes()
-            .filter(|it| it.name == name.as_str());
+        let kept = self.view.state.kept_named(name.as_str());
         kept.fold(BoardSet(0), |all, it| {
             all | newest_copies(it, &self.disks) & self.copies_of(name, it.id)
         })
@@ -146,11 +142,7 @@ impl Planner<'_> {
         let name = &volume.name;
         let board = others.iter().next().unwrap_or_default();
         let other = self.view.board_name(board);
-        let namesakes = self
-            .view
-            .state
-            .kept_volumes()
-            .filter(|it| it.name == name.as_str());
+        let namesakes = self.view.state.kept_named(name.as_str());
         if namesakes.count() > 1 {
             let why = text!(
                 "several volumes {name} are kept, one of them on {other} (`hearth volume list`): choose another \

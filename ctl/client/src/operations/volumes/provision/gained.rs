@@ -41,8 +41,7 @@ impl<'a> Planner<'a> {
         if let Some(pending) = self.pending(volume, boards) {
             return self.plan_pending(volume, pending, boards);
         }
-        let kept = self.view.state.kept_volumes();
-        let kept = Vec::from_iter(kept.filter(|it| it.name == volume.name()));
+        let kept = Vec::from_iter(self.view.state.kept_named(volume.name()));
         for kept in kept.iter().filter(|_| !volume.is_container_image()) {
             self.refuse_unreachable_kept(volume, kept, boards)?;
         }

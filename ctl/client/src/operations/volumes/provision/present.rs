@@ -193,7 +193,7 @@ impl Planner<'_> {
             return Ok(BoardSet(0));
         }
         let state = &self.view.state;
-        for record in state.kept_volumes().filter(|it| it.name == name.as_str()) {
+        for record in state.kept_named(name.as_str()) {
             let taken = kept & self.copies_of(name, record.id);
             if !taken.is_empty() {
                 self.ask_if_outdated(volume, record, taken);
