@@ -13,7 +13,7 @@ use crate::oracle::{IMAGE_STAMP, sector_with};
 /// A file that passes for the image that the rig's boards run.
 pub const BOARD_IMAGE: &str = "hearth.img";
 pub const APP_VERSIONS: [u8; 2] = [1, 2];
-const CONFIGURATION: &str = "cluster.toml";
+pub const CONFIGURATION: &str = "cluster.toml";
 /// The folder beside the owner's with the kernel and the init that the tool gives containers.
 pub const CONTAINER_RUNTIME: &str = "container-runtime";
 /// The shortened `replace_after` of the file's guests, in seconds.

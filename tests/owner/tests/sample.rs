@@ -12,10 +12,11 @@ use std::process::Command;
 /// after its first start, a board leaves whose kept volume has its other copy on an old card, an old card has a foreign
 /// namesake of one of a container's volumes, and a power cut loses an image that `apply` has just uploaded, with one
 /// board and with three. In the next four, a power cut interrupts a rename, a guest loses a disk at a late restart, a
-/// stopped guest's volume is still being created, and a guest migrates during a check of its volumes. In the last
+/// stopped guest's volume is still being created, and a guest migrates during a check of its volumes. In the next
 /// four, the configuration is pulled from a board that has just restarted, a dead board leaves with a kept volume, a
-/// clone's original gets a pending copy, and a foreign namesake blocks a volume that its guest is about to give up.
-const SEEDS: [u32; 27] = [
+/// clone's original gets a pending copy, and a foreign namesake blocks a volume that its guest is about to give up. In
+/// the last one, the pulled configuration names a group that was never applied.
+const SEEDS: [u32; 28] = [
     3,
     5,
     6,
@@ -43,6 +44,7 @@ const SEEDS: [u32; 27] = [
     43_948_467,
     713_292_686,
     138_957_123,
+    875_156_909,
 ];
 
 #[test]

@@ -1,5 +1,7 @@
 //! What happens to a cluster between its owner's requests.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use test_boards::FakeDisk;
@@ -310,14 +312,29 @@ pub fn lose_folder(owner: &mut Owner) -> Outcome {
     owner
         .terminal
         .record("the folder is lost, except for its keys");
-    let cluster = folder::cluster_name();
+    let (cluster, before) = (folder::cluster_name(), Facts::read());
+    // A kernel comes back only if a guest has used it. `upgrade` and `board add` also store edits that were not applied.
+    let has_unapplied_table = folder::has("group", "pool") && before.groups.is_empty()
+        || (folder::guest_names().iter()).any(|it| before.guest(it).is_none());
     owner.folder.lose();
-    owner.request(
-        &format!("config pull {cluster} --from 10.7.0.{}", board + 1),
-        true,
-    )?;
+    let line = format!("config pull {cluster} --from 10.7.0.{}", board + 1);
+    owner.request(&line, !has_unapplied_table)?;
+    let has_kernel_guest = before.guests.iter().any(|it| !it.is_container);
+    for (kernel, is_used) in [
+        ("disks", has_kernel_guest),
+        ("idle", !before.groups.is_empty()),
+    ] {
+        let is_lost = |text: String| {
+            is_used
+                && text.contains(&format!("kernel = \"{kernel}\""))
+                && !Path::new(kernel).exists()
+        };
+        let is_pulled = fs::read_to_string(folder::CONFIGURATION).is_ok_and(|it| !is_lost(it));
+        Rule::RequestsKeepTheirWord.ensure(is_pulled, || {
+            format!("`hearth {line}` has not brought back the configuration with {kernel}")
+        })?;
+    }
     folder::write_downloads();
-    // What the cluster keeps is the file as it was last applied.
     let facts = Facts::read();
     for name in folder::guest_names()
         .iter()
