@@ -481,8 +481,9 @@ fn addresses_keep_their_rules() {
     let mac: Mac = "0A:00:5e:10:20:fF".parse().unwrap();
     assert_eq!(mac.octets(), [10, 0, 0x5e, 16, 32, 255]);
     assert_eq!(std::format!("{mac}"), "0a:00:5e:10:20:ff");
+    assert!("bc:24:11:3a:5c:7e".parse::<Mac>().is_ok());
     for bad in [
-        "00:00:5e:10:20:30",    // a manufacturer's
+        "00:00:00:00:00:00",    // nobody's
         "03:00:5e:10:20:30",    // a group's
         "ff:ff:ff:ff:ff:ff",    // everybody's
         "02:00:5e:10:20",       // too short

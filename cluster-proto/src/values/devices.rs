@@ -29,8 +29,8 @@ pub const VLAN_MAX: u16 = 4094;
 /// The longest encoding of one NIC's rules, in bytes.
 pub const MAX_NIC_RULES: usize = 1 + 2 + 6 * MAX_NIC_MACS + 5 + 1 + 4 + 1;
 
-/// A MAC address that an operator may assign: unicast and locally administered (IEEE Std 802, section 8.4), so that it
-/// cannot clash with a manufacturer's.
+/// A MAC address that an operator may assign: any unicast address, since a machine that moves here from another
+/// hypervisor keeps its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "[u8; 6]")]
 pub struct Mac([u8; 6]);
@@ -39,9 +39,9 @@ impl Mac {
     /// The address with these bytes, in transmission order.
     ///
     /// # Errors
-    /// [`OutOfRange::Mac`] for a multicast address, or one that belongs to a manufacturer.
+    /// [`OutOfRange::Mac`] for a multicast address, or all zeros.
     pub const fn new(octets: [u8; 6]) -> Result<Self, OutOfRange> {
-        if octets[0] & 0b11 == 0b10 {
+        if octets[0] & 1 == 0 && !matches!(octets, [0, 0, 0, 0, 0, 0]) {
             Ok(Self(octets))
         } else {
             Err(OutOfRange::Mac)

@@ -87,7 +87,7 @@ pub fn keep_out_of_git(configuration: &Path, key: &Path, outline: Option<&Outlin
 /// # Errors
 /// [`Failure::Trouble`] if it cannot be read, or holds no key.
 pub fn read(path: &Path) -> Result<Option<Secret>, Failure> {
-    let text = match fs::read_to_string(path) {
+    let text = match hearth_common::source::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Failure::file("read the key", path, error)),

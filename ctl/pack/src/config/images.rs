@@ -18,7 +18,9 @@ use sha2::{Digest as _, Sha256};
 use crate::config::guest::container::KnownContainer;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::{Checked, Reported};
+use crate::formats::boot::require_whole;
 use crate::formats::content::{Content, Unusable, Use};
+use crate::formats::image_store::refuse_if_in_use;
 use crate::formats::image_store::{
     ImageSource, ImageStore, PreparedImage, holds_known_disk, is_archive, needs_unpacking,
 };
@@ -71,11 +73,12 @@ enum Format {
 impl Format {
     fn open(&self, path: &Path) -> Result<Content, Unusable> {
         match self {
+            Self::File(Use::Disk) => require_whole(Content::open(path, Use::Disk)?),
             Self::File(used) => Content::open(path, *used),
             Self::Made(bytes) => Ok(Content::made(bytes.to_vec())),
             Self::Firmware => uefi::open(path),
             Self::Held => Err(io::Error::from(io::ErrorKind::NotFound).into()),
-            Self::Unpacked(image) => image.content(path),
+            Self::Unpacked(image) => require_whole(image.content(path)?),
         }
     }
 }
@@ -263,6 +266,7 @@ impl Images {
             return Ok(read.number);
         }
         let path = &known.0;
+        refuse_if_in_use(path)?;
         let format = match used == Use::Disk && needs_unpacking(path)? && holds_known_disk(path)? {
             true => Format::Unpacked(self.store.prepare(path, Some(u32::MAX.into()), observer)?),
             false => Format::File(used),

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -98,7 +97,7 @@ impl Lock {
     /// It cannot be read, or was edited.
     pub fn read(configuration: &Path) -> Result<Option<Self>, Failure> {
         let path = path_of(configuration);
-        let text = match fs::read_to_string(&path) {
+        let text = match hearth_common::source::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Failure::file("read", &path, error)),
@@ -406,6 +405,8 @@ fn rename<T>(entries: &mut BTreeMap<String, T>, old: &str, new: &str) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn name(text: &str) -> Name {

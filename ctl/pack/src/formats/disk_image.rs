@@ -42,6 +42,18 @@ impl DiskImage {
         })
     }
 
+    pub(crate) fn unnamed(content: Content) -> Self {
+        Self {
+            content,
+            path: PathBuf::new(),
+            packaging: None,
+        }
+    }
+
+    pub(crate) fn into_content(self) -> Content {
+        self.content
+    }
+
     /// The raw image that lies in the file at `path` from a byte on.
     ///
     /// # Errors

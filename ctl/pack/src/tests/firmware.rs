@@ -6,7 +6,9 @@ use cluster_proto::manifest::{Backing, MachineOptions};
 
 use super::*;
 
-const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #é";
+const KEY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0YS2PLMhB5v0sso6W2CWtCBp1gLb2SbODPFYAB+dt1 a: \"b\" #é";
+const CUT_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #é";
 const NAS: &str = "\
 cluster.name = 'home'
 board = [{ name = 'a', address = '10.7.0.1/24' }, { name = 'b', address = '10.7.0.2/24' }]
@@ -97,7 +99,7 @@ fn a_guest_keeps_its_firmware_uuid_seed_and_variables() {
     assert_ne!(packed(&new_cluster(), NAS).guest.machine, first.0);
 }
 
-/// The checksum of the seed that release 9d2b74e makes for `NAS`.
+/// The checksum of the seed that release 9d2b74e makes for `NAS` with `CUT_KEY`.
 const FIRST_SEED_CRC32C: u32 = 2_251_457_766;
 
 fn seed_bytes(files: &GuestFiles) -> Vec<u8> {
@@ -140,7 +142,7 @@ user:
 users:
   - name: "no"
     ssh_authorized_keys:
-      - "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #\U000000e9"
+      - "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0YS2PLMhB5v0sso6W2CWtCBp1gLb2SbODPFYAB+dt1 a: \"b\" #\U000000e9"
 ssh_pwauth: false
 packages:
   - "007"
@@ -154,10 +156,14 @@ runcmd:
 fn a_guest_keeps_the_seed_of_an_earlier_release_until_its_table_is_edited() {
     let folder = released_cluster();
     let is_first = |text: &str| packed(&folder, text).images[1].image.crc32c == FIRST_SEED_CRC32C;
+    // Its key is cut short, which no longer matters to a guest that has booted.
+    let key_file = folder.path().join("id.pub");
+    fs::write(&key_file, CUT_KEY).unwrap();
     assert!(is_first(NAS));
     assert!(is_first(&NAS.replace("'nas'", "'box'\nwas = 'nas'")));
     let renamed = NAS.replace("'nas'", "'box'");
     assert!(is_first(&renamed));
+    fs::write(&key_file, KEY).unwrap();
     let edited = packed(&folder, &renamed.replace("'007'", "'008'"));
     assert!(user_data(&edited).contains("\nssh_pwauth: false\n"));
 }
@@ -167,10 +173,23 @@ fn a_new_guest_gets_the_present_seed_beside_an_older_guest_with_the_same_table()
     let folder = released_cluster();
     let cloud = NAS.lines().find(|it| it.starts_with("cloud")).unwrap();
     let text = format!("{NAS}[[guest]]\nname = 'new'\nfirmware = 'flat.bin'\n{cloud}\n");
-    let images = packed(&folder, &text).images;
+    let files = packed(&folder, &text);
     let present = packed(&new_cluster(), NAS).images[1].image;
-    assert_eq!(images[1].image.crc32c, FIRST_SEED_CRC32C);
-    assert_eq!(images[2].image, present);
+    assert!(!user_data(&files).contains("ssh_pwauth"));
+    assert_eq!(files.images[2].image, present);
+}
+
+#[test]
+fn a_key_file_from_windows_works_like_a_clean_one() {
+    let (folder, expected) = (new_cluster(), user_data(&packed(&new_cluster(), NAS)));
+    let text = format!("\u{feff}{KEY}\r\n");
+    for bytes in [
+        text.clone().into_bytes(),
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ] {
+        fs::write(folder.path().join("id.pub"), bytes).unwrap();
+        assert_eq!(user_data(&packed(&folder, NAS)), expected);
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::images::{Image, ImageDigest, Upload};
 use crate::limits::{MAX_IMAGE_BYTES, MAX_UPLOADS, READ_TIMEOUT};
 use crate::tasks::Job;
 
-const BINARY: &str = "application/octet-stream";
+pub(super) const BINARY: &str = "application/octet-stream";
 /// The pieces of an upload that wait for the disk. Each is at most a connection's buffer.
 const UPLOAD_QUEUE: usize = 16;
 /// How much of a download is read at once.
@@ -252,7 +252,7 @@ fn check(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<BootImage> {
     job.approve_step(format!("look for a boot loader in {name}"))?;
     let mut image = job.client.open_image(&ImageSource::File(path), None)?;
     let inspection = boot::inspect(&mut image);
-    match inspection.truncation().or_else(|| inspection.refusal()) {
+    match inspection.refusal() {
         Some(why) => {
             let error = Error::from(why.into_failure(Path::new(&name)));
             Err(error.with_code(Code::InvalidRequest).into())

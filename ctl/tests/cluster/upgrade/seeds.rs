@@ -14,6 +14,8 @@ memory = 128
 firmware = 'kernel'
 cloud = { user = 'anna', ssh_keys = ['ssh-ed25519 AAAAC3'], packages = ['qemu-guest-agent'] }
 ";
+/// The key in `GUEST` is cut short, which is refused for a new seed.
+const WHOLE_KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIN0YS2PLMhB5v0sso6W2CWtCBp1gLb2SbODPFYAB+dt1";
 const GROUP: &str = "\
 [[group]]
 name = 'app'
@@ -142,7 +144,7 @@ fn guests_and_groups_keep_their_seeds_whatever_the_lock_knows() {
 #[test]
 fn an_edited_table_gives_only_that_guest_a_new_seed_and_no_new_instance() {
     let boards = released_cluster(LOCK);
-    let said = apply(&boards, &[&GUEST.replace("AAAAC3", "AAAAC4"), GROUP]);
+    let said = apply(&boards, &[&GUEST.replace("AAAAC3", WHOLE_KEY), GROUP]);
     assert!(said.contains("guest nas: other `cloud` settings"), "{said}");
     assert!(
         !said.contains("new instance") && !said.contains("group app"),
@@ -159,7 +161,15 @@ fn an_edited_table_gives_only_that_guest_a_new_seed_and_no_new_instance() {
 fn a_guest_that_is_created_again_gets_a_new_seed() {
     let boards = released_cluster(LOCK);
     apply(&boards, &[GROUP]);
-    apply(&boards, &[GUEST, GROUP]);
+    // It is checked like any new one, which shows that the former seed is not used again.
+    let text = configuration(&[GUEST, GROUP]);
+    fs::write(boards.path("cluster.toml"), text).unwrap();
+    let refusal = boards.command(&["apply"]).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&refusal.stderr).contains("cut short"),
+        "{refusal:?}"
+    );
+    apply(&boards, &[&GUEST.replace("AAAAC3", WHOLE_KEY), GROUP]);
     let lock = lock(&boards);
     assert!(
         !lock.contains(GUEST_SEED) && lock.contains(GROUP_SEED),

@@ -12,7 +12,8 @@ use cluster_proto::wire::codec::whole;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, ClusterView, Result};
+use crate::plan::executor::refusal;
+use crate::{Client, ClusterView, Code, Result};
 
 /// How often a board is asked. A missing answer would let a clash of addresses pass unnoticed.
 const ATTEMPTS: usize = 5;
@@ -83,6 +84,41 @@ pub fn is_plausible(address: &IpAddr) -> bool {
         IpAddr::V6(it) => it.is_unicast_link_local(),
     };
     !(is_link_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+}
+
+/// Refuses fixed addresses, each with its VLAN, if a guest outside `except` uses one that it has got elsewhere, as by
+/// DHCP.
+///
+/// # Errors
+/// [`Code::AlreadyExists`] names that guest.
+pub fn refuse_if_in_use<'a>(
+    client: &mut Client,
+    view: &ClusterView,
+    addresses: impl IntoIterator<Item = (&'a NicAddress, Option<u16>)>,
+    except: GuestSet,
+) -> Result<()> {
+    let wanted = Vec::from_iter(
+        addresses
+            .into_iter()
+            .map(|(it, vlan)| (Ipv4Addr::from(it.address), vlan)),
+    );
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let learned = LearnedAddressTable::ask(client, view)?;
+    for (address, vlan) in wanted {
+        // Who is configured with it has been checked, and may be about to give it up.
+        let has_it = |id: &GuestId| {
+            view.state
+                .definition(*id)
+                .addresses()
+                .any(|it| it.0.address == address.octets())
+        };
+        let configured: GuestSet = view.state.guests().map(|it| it.0).filter(has_it).collect();
+        let unused = learned.check_unused(view, address..=address, vlan, except | configured);
+        unused.map_err(|why| refusal(Code::AlreadyExists, why))?;
+    }
+    Ok(())
 }
 
 /// The addresses that boards have learned. The default has none.

@@ -63,7 +63,7 @@ impl GuestChanges {
         if !volumes.absent.is_empty() && !volumes.notes.is_empty() {
             return Err(refusal(Code::NotFound, Text::join(&volumes.notes, "; ")));
         }
-        let mut changes = rehearsed(&view, &plan, &wanted, changes, &[], true)?;
+        let mut changes = rehearsed(client, &view, &plan, &wanted, changes, &[], true)?;
         check_capacity(&view, &wanted, &changes, &volumes.placements, true)?;
         check_data(&view, &wanted, &changes)?;
         check_volumes(&view, &changes, &volumes.absent)?;
@@ -102,7 +102,7 @@ impl GuestChanges {
                 )
         });
         let volumes = further_volumes(client, view, &plan, &wanted, guest)?;
-        let changes = rehearsed(view, &plan, &wanted, changes, &[], restart)?;
+        let changes = rehearsed(client, view, &plan, &wanted, changes, &[], restart)?;
         check_capacity(view, &wanted, &changes, &volumes.placements, restart)?;
         check_data(view, &wanted, &changes)?;
         if !restart {

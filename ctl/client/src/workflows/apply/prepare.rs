@@ -141,6 +141,7 @@ impl<'a> Prepared<'a> {
                 volumes.notes.extend(report::other_settings(&view, &plan));
             }
             changes = rehearsed(
+                client,
                 &view,
                 &plan,
                 &wanted,

@@ -1,11 +1,12 @@
 //! Tries a plan on a copy of the cluster state, so that a clash of names, addresses or ports is refused before anything
 //! changes. That also orders the plan: a step that needs what a later one frees moves behind it.
 
-use cluster_proto::ids::{GroupId, GuestId};
+use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
 use cluster_proto::state::types::{
-    Backends, Draft, GuestChange, NewGuest, Operation, Phase, Protection, Revision, Wanted,
+    Backends, Definition, Draft, GuestChange, NewGuest, Operation, Phase, Protection, Revision,
+    Wanted,
 };
 use hearth_pack as pack;
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
@@ -15,13 +16,15 @@ use super::step::{Change, Step, not_configured};
 use super::{groups, services};
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::{rehearse, rehearse_draft};
+use crate::operations::guests::addresses::refuse_if_in_use;
 use crate::operations::volumes::provision::Handover;
 use crate::plan::executor::refusal;
 use crate::workflows::create::entry::{GuestEntry, check_addresses, check_name, rehearse_guest};
-use crate::{ClusterView, Code, Error, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
 
 /// The changes in an order that works.
 pub fn rehearsed(
+    client: &mut Client,
     view: &ClusterView,
     plan: &pack::Plan,
     wanted: &FullClusterState,
@@ -29,14 +32,44 @@ pub fn rehearsed(
     handovers: &[Handover],
     restart: bool,
 ) -> Result<Vec<Change>> {
-    let rehearsal = Rehearsal {
+    let mut rehearsal = Rehearsal {
         state: view.state.clone(),
         plan,
         wanted,
         handovers,
         restart,
     };
-    rehearsal.schedule(found)
+    let changes = rehearsal.schedule(found)?;
+    check_new_addresses(client, view, &rehearsal.state).map(|()| changes)
+}
+
+/// Refuses the fixed addresses that guests gain, if another guest that stays has one by DHCP.
+fn check_new_addresses(
+    client: &mut Client,
+    view: &ClusterView,
+    after: &FullClusterState,
+) -> Result<()> {
+    let before = &view.state;
+    let stays =
+        |id: GuestId| before.guest(id).map(|it| it.uid()) == after.guest(id).map(|it| it.uid());
+    let gone: GuestSet = before
+        .guests()
+        .map(|it| it.0)
+        .filter(|it| !stays(*it))
+        .collect();
+    for (id, ..) in after.guests().filter(|it| after.group_of(it.0).is_none()) {
+        let had = || {
+            before
+                .definitions_of(id)
+                .filter(|_| stays(id))
+                .flat_map(Definition::addresses)
+        };
+        let all = after.definitions_of(id).flat_map(Definition::addresses);
+        let gained =
+            all.filter(|new| had().all(|old| (old.0.address, old.1) != (new.0.address, new.1)));
+        refuse_if_in_use(client, view, gained, gone | GuestSet::of(id))?;
+    }
+    Ok(())
 }
 
 /// The cluster as it would be after some steps.
@@ -52,7 +85,7 @@ struct Rehearsal<'a> {
 
 impl Rehearsal<'_> {
     /// Returns the changes in an order that works, as close to the given one as can be.
-    fn schedule(mut self, mut pending: Vec<Change>) -> Result<Vec<Change>> {
+    fn schedule(&mut self, mut pending: Vec<Change>) -> Result<Vec<Change>> {
         let mut scheduled = Vec::new();
         while let Some(first) = pending.first() {
             let at = match self.attempt(first, &pending) {

@@ -3,7 +3,7 @@
 
 use cluster_proto::guest_from_manifest::new_guest;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::manifest::{Guest, Image, ImageNumber};
+use cluster_proto::manifest::{Guest, Image, ImageNumber, NicAddress};
 use cluster_proto::state::types::{
     self, Digest, Draft, GuestPolicy, Manager, NewGuest, VolumeOptionList, Wanted,
 };
@@ -17,12 +17,17 @@ use crate::{Client, Code, Result};
 
 /// Checks that nobody else has the addresses of a guest's NICs.
 pub fn check_addresses(taken: &AddressMap, guest: &Guest) -> Result<(), String> {
-    for nic in &guest.nics {
-        if let Some(address) = &nic.address {
-            taken.check(&Claim::guest(guest.name.as_str(), address, nic.rules.vlan))?;
-        }
-    }
-    Ok(())
+    fixed_addresses(guest).try_for_each(|(address, vlan)| {
+        taken.check(&Claim::guest(guest.name.as_str(), address, vlan))
+    })
+}
+
+/// The addresses that a guest's NICs are configured with, each with its VLAN.
+pub fn fixed_addresses(guest: &Guest) -> impl Iterator<Item = (&NicAddress, Option<u16>)> {
+    guest
+        .nics
+        .iter()
+        .filter_map(|it| Some((it.address.as_ref()?, it.rules.vlan)))
 }
 
 /// Checks that a new guest's name is not one that a group gives its members.

@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::ids::GuestSet;
 use cluster_proto::manifest::Guest;
 use cluster_proto::state::types::{GuestPolicy, Operation, Phase, Wanted};
 use hearth_common::source::Source;
@@ -28,6 +29,7 @@ use crate::cluster::images::{upload_images, upload_target};
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::containers;
+use crate::operations::guests::addresses::refuse_if_in_use;
 use crate::operations::guests::lifecycle::wait_running;
 use crate::operations::load::load_guest;
 use crate::operations::policy::default_delay;
@@ -38,7 +40,9 @@ use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result, Text, Wait};
-use entry::{GuestEntry, check_addresses, check_new_name, create_guest, rehearse_guest};
+use entry::{
+    GuestEntry, check_addresses, check_new_name, create_guest, fixed_addresses, rehearse_guest,
+};
 
 pub use from_container::{ContainerGuestRequest, plan_from_container};
 pub use from_image::{CreatedFromImage, plan_from_image};
@@ -218,7 +222,7 @@ fn names_delay(table: &str) -> bool {
 }
 
 /// Checks that a new guest's name, UUID and addresses are free.
-fn check_guest(client: &Client, view: &ClusterView, guest: &Guest) -> Result<()> {
+fn check_guest(client: &mut Client, view: &ClusterView, guest: &Guest) -> Result<()> {
     check_new_name(&view.state, guest.name.as_str())?;
     let has_uuid = |id| {
         guest.machine.has_firmware() && view.state.machine_options(id).uuid == guest.machine.uuid
@@ -231,7 +235,8 @@ fn check_guest(client: &Client, view: &ClusterView, guest: &Guest) -> Result<()>
         return Err(refusal(Code::AlreadyExists, why));
     }
     let taken = AddressMap::of(&client.outline.boards, &view.state);
-    check_addresses(&taken, guest).map_err(|why| refusal(Code::AlreadyExists, why))
+    check_addresses(&taken, guest).map_err(|why| refusal(Code::AlreadyExists, why))?;
+    refuse_if_in_use(client, view, fixed_addresses(guest), GuestSet::EMPTY)
 }
 
 /// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.

@@ -27,7 +27,8 @@ pub fn prepared() -> (Rig, Client, ImageGuestRequest) {
         .unwrap();
     let request: &ImageGuestRequest = request!(
         "name": "nas", "image": "debian", "memory_mib": 128, "size_mib": 2, "board": "alpha",
-        "firmware": rig.path("efi.fd"), "user": "anna", "ssh_keys": ["ssh-ed25519 AAAAC3"], "save": true
+        "firmware": rig.path("efi.fd"), "user": "anna", "save": true,
+        "ssh_keys": ["ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0YS2PLMhB5v0sso6W2CWtCBp1gLb2SbODPFYAB+dt1"]
     );
     (rig, client, request.clone())
 }

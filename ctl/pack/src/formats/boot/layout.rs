@@ -35,6 +35,7 @@ pub struct Layout {
     pub is_iso: bool,
     pub has_bios_loader: bool,
     pub has_large_sectors: bool,
+    pub has_logical_partitions: bool,
 }
 
 impl Layout {
@@ -72,6 +73,7 @@ impl Layout {
             if is_table && entry.is_used() && entry.kind != mbr::PROTECTIVE_TYPE {
                 self.end = self.end.max((entry.first + entry.sectors) * SECTOR_BYTES);
             }
+            self.has_logical_partitions |= is_table && entry.is_extended();
             match entry.kind {
                 0 => {}
                 // The firmware would fall back to the GPT's backup.

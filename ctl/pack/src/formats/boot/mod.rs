@@ -12,7 +12,7 @@ mod tests;
 mod variables;
 
 use crate::Size;
-use crate::formats::content::{NotADisk, Unusable};
+use crate::formats::content::{Content, NotADisk, Unusable};
 use crate::formats::disk_image::DiskImage;
 use fat::{Directory, Fat};
 use layout::Layout;
@@ -49,8 +49,6 @@ pub struct Inspection {
     pub is_iso: bool,
     /// How it boots.
     pub loader: Loader,
-    /// How many bytes of its partitions lie beyond its end.
-    missing_bytes: u64,
     packaging: Option<NotADisk>,
 }
 
@@ -73,39 +71,54 @@ pub enum Loader {
     Unknown,
 }
 
-/// The byte offsets at which a disk may have file systems, in order: its start, and its partitions.
-pub fn volume_offsets(image: &mut DiskImage) -> Vec<u64> {
-    let layout = Layout::read(&mut Reader::new(image));
-    layout.map_or_else(|_| vec![0], |it| Vec::from_iter(it.volumes))
+/// Where a disk may have file systems.
+pub struct PartitionTable {
+    /// The byte offsets, in order: the disk's start, and its partitions.
+    pub offsets: Vec<u64>,
+    /// True if an MBR has further partitions inside an extended one.
+    pub has_logical_partitions: bool,
+}
+
+/// Reads a disk's MBR or GPT.
+pub fn partition_table(image: &mut DiskImage) -> PartitionTable {
+    let layout = Layout::read(&mut Reader::new(image)).ok();
+    PartitionTable {
+        has_logical_partitions: layout.as_ref().is_some_and(|it| it.has_logical_partitions),
+        offsets: layout.map_or_else(|| vec![0], |it| Vec::from_iter(it.volumes)),
+    }
+}
+
+/// Refuses a disk whose partitions end beyond it, whatever its format. A missing backup GPT does not count.
+pub(crate) fn require_whole(content: Content) -> Result<Content, Unusable> {
+    let mut image = DiskImage::unnamed(content);
+    let end = Layout::read(&mut Reader::new(&mut image)).map_or(0, |it| it.end);
+    match end.saturating_sub(image.length()) {
+        0 => Ok(image.into_content()),
+        missing => Err(Unusable::new(
+            format!(
+                "is truncated: its partitions end {} beyond it",
+                Size(missing)
+            ),
+            "download or copy it again. `--raw`, or `raw = true` for its disk, takes a raw image as it is",
+        )),
+    }
 }
 
 /// Inspects an image. It reads a bounded amount, whatever the image declares.
 pub fn inspect(image: &mut DiskImage) -> Inspection {
-    let (packaging, length) = (image.packaging, image.length());
+    let packaging = image.packaging;
     let mut reader = Reader::new(image);
     let layout = Layout::read(&mut reader);
     let is_iso = layout.as_ref().is_ok_and(|it| it.is_iso);
-    let missing_bytes = layout
-        .as_ref()
-        .map_or(0, |it| it.end.saturating_sub(length));
     let loader = layout.map_or(Loader::Unknown, |it| find_loader(&mut reader, &it));
     Inspection {
         is_iso,
         loader,
-        missing_bytes,
         packaging,
     }
 }
 
 impl Inspection {
-    /// What to say if its partitions end beyond the image. A missing backup GPT does not count.
-    pub fn truncation(&self) -> Option<Unusable> {
-        (self.missing_bytes > 0).then(|| Unusable::new(
-            format!("is truncated: its partitions end {} beyond it", Size(self.missing_bytes)),
-            "download or copy it again. `--raw`, or `raw = true` for its disk, takes a raw image as it is",
-        ))
-    }
-
     /// Why the image cannot boot and what to take instead, unless it may boot.
     pub fn refusal(&self) -> Option<Unusable> {
         if let Some(packaging) = self.packaging {

@@ -167,7 +167,7 @@ fn a_truncated_partition_is_named_and_a_missing_backup_table_is_not() {
         let script =
             format!("fat 2880 '' EFI/BOOT/BOOTAA64.EFI; disk {table}; truncate -s {size} disk");
         assert_eq!(
-            inspect(&mut make(&script).1).truncation().is_some(),
+            require_whole(make(&script).1.into_content()).is_err(),
             is_truncated,
             "{script}"
         );

@@ -4,6 +4,7 @@
 //! VMDK's extents, so a VMDK that has any never reaches it. Parents are refused after `info`, which does not open them.
 
 use std::fs::File;
+use std::io::{self, BufReader, Seek as _, SeekFrom};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -11,8 +12,9 @@ use serde::Deserialize;
 
 use super::scratch::Scratch;
 use super::task::{ImageError, Task};
+use crate::Size;
 use crate::formats::content::{Unusable, conversion_help, read_start};
-use crate::formats::helper::{Helper, Outcome, path_of, read_output};
+use crate::formats::helper::{Helper, Outcome, path_of};
 
 /// Limits `qemu-img` to 96 MiB, since it allocates whatever tables a header declares. Thread stacks count too.
 const LIMITED_QEMU_IMG: &str =
@@ -75,9 +77,17 @@ struct Info {
     backing_filename: Option<String>,
 }
 
+/// A part of the disk, as `qemu-img map` lists it.
+#[derive(Deserialize)]
+struct Extent {
+    length: u64,
+    /// Where it is in the file, unless it is absent or compressed.
+    offset: Option<u64>,
+}
+
 /// Converts `file` into a scratch file. `path` is the original, for messages.
 pub fn to_raw(
-    file: &File,
+    mut file: &File,
     path: &Path,
     format: ForeignFormat,
     task: &Task<'_>,
@@ -113,15 +123,19 @@ pub fn to_raw(
         }
     };
 
-    let output = tempfile::tempfile()?;
-    let info = Helper::spawn(
-        qemu_img("info")
-            .arg("--output=json")
-            .arg(&input)
-            .stdout(output.try_clone()?),
-    )?;
-    check(info.wait(|| task.report("converting", 0, None))?)?;
-    let info: Info = serde_json::from_str(&read_output(&output)?).map_err(std::io::Error::other)?;
+    let ask = |verb| {
+        let mut output = tempfile::tempfile()?;
+        let helper = Helper::spawn(
+            qemu_img(verb)
+                .arg("--output=json")
+                .arg(&input)
+                .stdout(output.try_clone()?),
+        )?;
+        check(helper.wait(|| task.report("converting", 0, None))?)?;
+        output.rewind()?;
+        Ok::<_, ImageError>(BufReader::new(output))
+    };
+    let info: Info = serde_json::from_reader(ask("info")?).map_err(io::Error::other)?;
     if let Some(parent) = info.backing_filename {
         let help = format!("if you trust it, {}", conversion_help(path));
         return Err(Unusable::new(
@@ -131,6 +145,22 @@ pub fn to_raw(
         .into());
     }
     task.check_length(info.virtual_size)?;
+    // `qemu-img` reads zeros beyond the end of a file.
+    let extents: Vec<Extent> = serde_json::from_reader(ask("map")?).map_err(io::Error::other)?;
+    let end = extents
+        .iter()
+        .filter_map(|it| Some(it.offset?.saturating_add(it.length)))
+        .max();
+    if let missing @ 1.. = end
+        .unwrap_or(0)
+        .saturating_sub(file.seek(SeekFrom::End(0))?)
+    {
+        let what = format!(
+            "is a {name} disk that is truncated: its data ends {} beyond it",
+            Size(missing)
+        );
+        return Err(Unusable::new(what, "download or copy it again").into());
+    }
 
     let scratch = Scratch::new(task.folder)?;
     let mut command = qemu_img("convert");

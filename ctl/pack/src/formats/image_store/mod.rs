@@ -3,7 +3,7 @@
 //! A raw or qcow2 file is read in place. Any other passes through up to four steps, each streamed in bounded memory:
 //! [`download`] fetches a URL into the cache, [`archive`] takes the disk out of a tar or zip archive, [`unpack`]
 //! decompresses with a [`decoder`], and [`convert`] runs `qemu-img`. The last three write [`scratch`] files. [`detect`]
-//! tells images from data that must stay as they are.
+//! tells images from data that must stay as they are, and [`in_use`] refuses the disk of a running machine.
 //!
 //! A download has [`curl`] complete a [`partial`] file, which must then have its [`checksum`].
 
@@ -16,6 +16,7 @@ mod detect;
 mod download;
 #[cfg(test)]
 mod download_tests;
+mod in_use;
 mod partial;
 pub(super) mod scratch;
 mod source;
@@ -31,12 +32,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::formats::boot::require_whole;
 use crate::formats::content::{Content, NotADisk, Unusable, Use, read_start};
 use crate::formats::disk_image::DiskImage;
 use crate::progress::Observer;
 use convert::ForeignFormat;
 use decoder::Compression;
 pub use detect::{holds_known_disk, is_archive, needs_unpacking};
+pub(crate) use in_use::refuse_if_in_use;
 pub use scratch::scratch_folder;
 pub use source::{Download, ImageSource};
 pub use task::ImageError;
@@ -141,7 +144,7 @@ impl ImageStore {
     /// is read in place may be longer, which the caller checks.
     ///
     /// # Errors
-    /// It cannot be fetched or read, is not a disk, or is too large; or `observer` has cancelled.
+    /// It cannot be fetched or read, is not a disk, is in use, cut short or too large; or `observer` has cancelled.
     pub fn open(
         &self,
         source: &ImageSource,
@@ -149,13 +152,14 @@ impl ImageStore {
         observer: &dyn Observer,
     ) -> Result<DiskImage, ImageError> {
         let path = self.fetch(source, observer)?;
+        refuse_if_in_use(&path)?;
         if source.is_raw() {
             return Ok(DiskImage::new(Content::raw(&path)?, &path, None)?);
         }
         let image = self.prepare(&path, max_bytes, observer)?;
         let content = match image.not_a_disk {
             Some(data) => Content::raw(&path)?.with_note(data.note(source)),
-            None => image.content(&path)?,
+            None => require_whole(image.content(&path)?)?,
         };
         Ok(DiskImage::new(content, &path, image.not_a_disk)?)
     }

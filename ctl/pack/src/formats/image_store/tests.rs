@@ -1,8 +1,8 @@
 //! The images are made by the programs that publishers use, and served from a loopback port.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fmt, fs, thread};
 
@@ -346,4 +346,61 @@ fn a_url_and_a_digest_go_together() {
     assert!(error("HTTPS://example.invalid/a", None).contains("needs the SHA-256"));
     assert!(error("http://example.invalid/a", Some("../..")).contains("not a SHA-256"));
     assert!(error("a.img", Some("00")).contains("is a file"));
+}
+
+#[test]
+fn a_foreign_disk_that_is_cut_short_anywhere_is_refused() {
+    let rig = Rig::new();
+    rig.make(&format!(
+        "head -c {DISK_BYTES} /dev/urandom >full; cp full out"
+    ));
+    let formats = [
+        "vdi",
+        "vmdk",
+        "vmdk -o subformat=streamOptimized",
+        "vpc -o force_size",
+        "vhdx -o block_size=1M",
+    ];
+    for format in formats {
+        let whole = rig.make(&format!("qemu-img convert -f raw -O {format} full out"));
+        let expected = rig.read(&whole).unwrap();
+        for percent in [98, 67, 20] {
+            let cut = rig.make(&format!(
+                "truncate -s $(($(wc -c <out) * {percent} / 100)) out"
+            ));
+            // Some formats end with padding.
+            assert!(
+                rig.read(&cut).ok().is_none_or(|it| it == expected),
+                "{format} at {percent} %"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_disk_of_a_running_machine_is_refused_and_one_that_it_only_reads_is_not() {
+    let rig = Rig::new();
+    let source = rig.make("cp disk out");
+    for (options, is_refused) in [(&["-f", "raw"][..], true), (&["-r", "-f", "raw"], false)] {
+        let mut machine = Command::new("qemu-io");
+        machine.args(options).arg(rig.folder.path().join("out"));
+        let mut machine = machine
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // It prompts once it has opened the file.
+        machine
+            .stdout
+            .as_mut()
+            .unwrap()
+            .read_exact(&mut [0])
+            .unwrap();
+        assert_eq!(
+            rig.read(&source).is_err_and(|it| it.contains("in use")),
+            is_refused
+        );
+        machine.wait_with_output().unwrap();
+    }
+    rig.assert_refused(&rig.make("mkdir out.lck"), "in use");
 }

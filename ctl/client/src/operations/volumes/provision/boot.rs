@@ -12,8 +12,8 @@ use crate::plan::executor::refusal;
 use crate::{Code, Error, Result};
 
 impl Planner<'_> {
-    /// Refuses a guest if one of its images is truncated, or it is certain that none boots. An image that depends on a
-    /// boot entry gets one in the guest's new variables. `volumes` are those of one guest.
+    /// Refuses a guest if it is certain that none of its images boots. An image that depends on a boot entry
+    /// gets one in the guest's new variables. `volumes` are those of one guest.
     pub fn check_boot(&mut self, volumes: &[Configured]) -> Result<()> {
         let Some(first) = volumes.first().filter(|it| it.boot != BootMethod::Kernel) else {
             return Ok(());
@@ -30,10 +30,6 @@ impl Planner<'_> {
                 Some(Origin::Zeros) => {}
                 Some(Origin::Image(source)) => {
                     let inspection = boot::inspect(&mut self.client.open_image(source, None)?);
-                    if let Some(why) = inspection.truncation().filter(|_| !source.is_raw()) {
-                        let why = Error::from(why.into_failure(Path::new(&source.to_string())));
-                        return Err(refusal(Code::InvalidRequest, why));
-                    }
                     match (inspection.refusal(), inspection.loader) {
                         (Some(why), loader) => {
                             // U-Boot, which has no ACPI, also boots from `extlinux.conf` or a script.

@@ -2,8 +2,9 @@
 //!
 //! A new seed depends on this table alone. The instance ID and the host name come from SMBIOS, so that renamed guests,
 //! clones and a group's members need no other seed. A guest keeps the seed that an earlier release has made from the
-//! same table.
+//! same table, and that is not checked again: its first boot is past.
 
+mod own_data;
 mod seed;
 mod ssh_keys;
 mod user_data;
@@ -62,12 +63,25 @@ pub(crate) fn read_seed(
                     "`user_data` is used as it is, so put this into that file",
                 );
             }
-            keys.checked(path.span, read_user_data(&resolve(folder, path.value)))
+            let read = read_user_data(&resolve(folder, path.value), |it| {
+                is_pinned(user.as_deref(), it, pinned)
+            });
+            keys.checked(path.span, read)
         }
         None => {
             let user = user.get_or_insert_with(|| DEFAULT_USER.into());
             let settings = read_settings(&mut keys, user, folder);
-            Some(cloud_config(&settings, pinned).into_bytes())
+            let text = cloud_config(&settings, pinned).into_bytes();
+            let whole = settings
+                .ssh_keys
+                .iter()
+                .try_for_each(|it| ssh_keys::check_whole(it));
+            let whole = whole.or_else(|why| {
+                is_pinned(Some(user), &text, pinned)
+                    .then_some(())
+                    .ok_or(why)
+            });
+            keys.checked(table.span.clone(), whole.map(|()| text))
         }
     };
     let seed = user_data.and_then(|data| {
@@ -85,11 +99,16 @@ pub(crate) fn read_seed(
 /// newer tool restarts no guest. New guests and edited tables get the present text.
 fn cloud_config(settings: &Settings, pinned: &PinnedSeeds) -> String {
     let first = settings.first_text();
-    if seed::build(Some(&settings.user), first.as_bytes()).is_ok_and(|it| pinned.includes(&it)) {
+    if is_pinned(Some(&settings.user), first.as_bytes(), pinned) {
         first
     } else {
         settings.text()
     }
+}
+
+/// True if the guest has the seed with this user data already.
+fn is_pinned(user: Option<&str>, data: &[u8], pinned: &PinnedSeeds) -> bool {
+    seed::build(user, data).is_ok_and(|it| pinned.includes(&it))
 }
 
 fn read_settings(keys: &mut Keys<'_, '_, '_>, user: &str, folder: &Path) -> Settings {
@@ -130,20 +149,11 @@ fn parse_user(text: &str) -> Result<String, String> {
     })
 }
 
-/// User data need not be cloud-init's (Talos takes its own format), and may hold host keys on purpose.
-fn read_user_data(path: &Path) -> Result<Vec<u8>, String> {
+fn read_user_data(path: &Path, is_pinned: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>, String> {
     let bytes = read_file(path, MAX_FILE_BYTES)?;
-    match String::from_utf8_lossy(&bytes)
-        .trim_start()
-        .lines()
-        .next()
-        .is_some_and(ssh_keys::is_private)
-    {
-        true => Err(format!(
-            "{} is a private key: name a file that begins with #cloud-config",
-            path.display()
-        )),
-        false => Ok(bytes),
+    match is_pinned(&bytes) {
+        true => Ok(bytes),
+        false => own_data::checked(bytes).map_err(|why| format!("{} {why}", path.display())),
     }
 }
 
