@@ -126,7 +126,7 @@ pub const MAX_RECORD: usize = MAX_FRAME;
 /// Bytes of a journal that one sector of a board's disk has.
 pub const SECTOR_BODY: usize = 496;
 /// Sectors that a journal may grow by before it is begun anew, if each record has one of its own.
-pub const JOURNAL_GROWTH: u32 = 268;
+pub const JOURNAL_GROWTH: u32 = 256;
 /// Commands that a board that is not the leader keeps on their way at once.
 pub const FORWARDS: usize = 8;
 

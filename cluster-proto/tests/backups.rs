@@ -1,6 +1,6 @@
 //! Backup records, and the configuration that the cluster keeps.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Uid};
 use cluster_proto::limits::CONFIGURATION_BYTES;
 use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::{Wire, Writer};
@@ -14,6 +14,11 @@ const RECORD: BackupRecord = BackupRecord {
     trial_at: 5,
     trial: TrialOutcome::Skipped,
     trial_passed_at: 4,
+    is_trial_partial: true,
+    guest_id: Some(Uid(6)),
+    repository_id: 7,
+    location: 8,
+    awaits_start: true,
 };
 
 fn record(scene: &mut Scene, guest: GuestId) -> Outcome {
@@ -63,6 +68,19 @@ fn a_record_stays_with_its_guest_until_that_is_deleted() {
     scene.order(Operation::DeleteGuest { guest: GUEST });
     assert_eq!(scene.add("other"), GUEST);
     assert_eq!(scene.0.backup_record(GUEST), BackupRecord::NONE);
+}
+
+#[test]
+fn a_start_settles_what_a_restore_owes_and_a_stop_does_not() {
+    let mut scene = Scene::new();
+    record(&mut scene, GUEST);
+    for (wanted, awaits_start) in [(Wanted::Stopped, true), (Wanted::Running, false)] {
+        scene.order(Operation::Want {
+            guest: GUEST,
+            wanted,
+        });
+        assert_eq!(scene.0.backup_record(GUEST).awaits_start, awaits_start);
+    }
 }
 
 #[test]

@@ -240,6 +240,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let guest = self.guest_mut(id).ok_or(Denied::Unknown)?;
         guest.wanted = wanted;
+        guest.backup.awaits_start &= wanted != Wanted::Running;
         (guest.failures, guest.stays) = (0, 0);
         if matches!(guest.reason, Reason::PoweredOff | Reason::ShutDown)
             && wanted == Wanted::Running

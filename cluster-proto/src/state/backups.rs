@@ -4,7 +4,7 @@
 
 use super::ClusterState;
 use super::records::{Denied, Digest, NO_NUMBER};
-use crate::ids::GuestId;
+use crate::ids::{GuestId, Uid};
 use crate::limits::CONFIGURATION_BYTES;
 use crate::wire::codec::{choice, record};
 
@@ -13,12 +13,30 @@ choice! {
     TrialOutcome {
         /// There has been no attempt.
         None = 0,
-        /// The backup booted.
+        /// The backup booted, and a container's app was healthy.
         Passed = 1,
-        /// It could not be restored, or did not boot.
+        /// It could not be restored, did not boot, or its app failed.
         Failed = 2,
         /// It could not be tried.
         Skipped = 3,
+        /// It booted, but its app needs a share or the network, which a trial lacks.
+        BootedOnly = 4,
+    }
+}
+
+choice! {
+    /// How an attempt to read a part of the repositories back has ended.
+    #[derive(Default)]
+    VerificationOutcome {
+        /// There has been no attempt.
+        #[default]
+        None = 0,
+        /// All that it read was right.
+        Sound = 1,
+        /// It has found damage.
+        Damaged = 2,
+        /// It could not finish, and proves nothing.
+        Incomplete = 3,
     }
 }
 
@@ -38,6 +56,17 @@ record! {
         trial: TrialOutcome,
         /// The last trial restore that passed.
         trial_passed_at: u32,
+        /// The last trial that booted took most of its data from a board.
+        is_trial_partial: bool,
+        /// The ID in its backups: its own, or that of the guest from whose backup it was restored. It is `None` before
+        /// the first backup by a release that has IDs.
+        guest_id: Option<Uid>,
+        /// The start of the ID of the repository that has the last complete backup, or zero if that is unknown.
+        repository_id: u64,
+        /// A digest of that repository's location, or zero if that is unknown.
+        location: u32,
+        /// A restore has stopped the guest, and has yet to start it again. Any start clears this.
+        awaits_start: bool,
     }
 }
 
@@ -50,7 +79,23 @@ impl BackupRecord {
         trial_at: 0,
         trial: TrialOutcome::None,
         trial_passed_at: 0,
+        is_trial_partial: false,
+        guest_id: None,
+        repository_id: 0,
+        location: 0,
+        awaits_start: false,
     };
+
+    /// Drops what was true only of a former repository.
+    pub fn forget_backups(&mut self) {
+        *self = Self {
+            since: self.since,
+            failed_at: self.failed_at,
+            guest_id: self.guest_id,
+            awaits_start: self.awaits_start,
+            ..Self::NONE
+        };
+    }
 }
 
 record! {
@@ -68,6 +113,8 @@ record! {
         mib: u32,
         /// When the last round that read everything began.
         complete_since: u32,
+        /// How the last attempt ended.
+        outcome: VerificationOutcome,
     }
 }
 
@@ -81,6 +128,7 @@ impl Verification {
         parts: 0,
         mib: 0,
         complete_since: 0,
+        outcome: VerificationOutcome::None,
     };
 }
 

@@ -25,7 +25,7 @@ const HEAD_BYTES: usize =
 /// A name with its length.
 const NAME_BYTES: usize = 2 + Name::MAX_BYTES;
 /// A guest's slot, with every list full and every option set.
-const GUEST_BYTES: usize = NAME_BYTES + 439;
+const GUEST_BYTES: usize = NAME_BYTES + 462;
 /// A definition without its lists: memory, vCPUs, images, command line, machine, two flags, timeout and board.
 const DEFINITION_HEAD_BYTES: usize =
     4 + 2 + 2 * size_of::<Digest>() + 2 + CommandLine::MAX_BYTES + size_of::<MachineOptions>() + 6;

@@ -3,7 +3,7 @@
 pub use super::addresses::{AddressRange, NicAddress};
 pub use super::announcers::Announcement;
 pub use super::backends::BackendChange;
-pub use super::backups::{BackupRecord, TrialOutcome, Verification};
+pub use super::backups::{BackupRecord, TrialOutcome, Verification, VerificationOutcome};
 pub use super::checks::{CheckReport, CheckStatus, CheckVerdict, RestartObstacle};
 pub use super::class::{Class, Incompatibility};
 pub use super::cluster_shutdown::{ClusterShutdown, ShutdownStage};

@@ -23,7 +23,7 @@ pub enum OutOfRange {
     Memory,
     /// Too long or with control characters; see [`CommandLine`].
     CommandLine,
-    /// Not a locally administered unicast address; see [`Mac`](crate::manifest::Mac).
+    /// Not a unicast address; see [`Mac`](crate::manifest::Mac).
     Mac,
     /// Not a host address with a prefix length; see [`Ipv4Cidr`].
     Address,
@@ -50,7 +50,7 @@ impl fmt::Display for OutOfRange {
             ),
             Self::Mac => write!(
                 f,
-                "an address like 02:00:5e:10:20:30, whose first byte's last two bits are 10 (2, 6, a or e as its second digit): unicast and locally administered"
+                "a unicast address like 02:00:5e:10:20:30: its second digit is even, and not all are zeros"
             ),
             Self::Address => write!(
                 f,

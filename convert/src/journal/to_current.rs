@@ -3,6 +3,7 @@
 //! A record whose encoding has not changed is transcoded: encoded as it was, and decoded as it is. When the core
 //! changes such a record, it has to be mapped field by field here. `guests` does that for guests and their volumes.
 
+mod backups;
 mod guests;
 
 use cluster_proto::limits::{IMAGES, IMAGES_PER_GUEST};
@@ -123,7 +124,10 @@ impl Pass {
         self.push_all(&mut state.timestamps, marks.iter().map(transcode))?;
         self.set(&mut state.rejoin_grace_ms, rejoin_grace_ms)?;
         self.set(&mut state.backup_damage_at, backup_damage_at)?;
-        self.set(&mut state.verification, verification)?;
+        self.set(
+            &mut state.verification,
+            &backups::map_verification(verification),
+        )?;
         self.set(&mut state.granted_guest, granted_guest)?;
         for (at, service) in services.iter().enumerate() {
             let Some(service) = service else { continue };

@@ -83,6 +83,13 @@ impl StoredVolume {
         self.segments.keys().map(|it| self.segment_bytes(*it)).sum()
     }
 
+    /// A digest of its contents.
+    pub fn digest(&self) -> [u8; 32] {
+        let description = serde_json::to_vec(&(self.bytes, &self.segments))
+            .expect("it has only strings and numbers");
+        hearth_pack::digest(&description).0
+    }
+
     pub fn folder(&self) -> String {
         format!("volumes/{}", self.name)
     }

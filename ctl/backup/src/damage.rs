@@ -11,7 +11,7 @@ use hearth_client::words::listed;
 use hearth_client::{Code, Error, Result};
 
 use super::catalog::{Backup, Catalog};
-use super::restic::{Restic, SHORT_ID_DIGITS, is_damaged, is_id};
+use super::restic::{ID_BATCH, Restic, SHORT_ID_DIGITS, is_damaged, is_id};
 use super::salvage::{Salvage, lost_trees};
 use super::scratch::Scratch;
 
@@ -19,8 +19,6 @@ use super::scratch::Scratch;
 const QUARANTINE: &str = "damaged";
 /// The folder in that one where a pack waits until its sound blobs are stored again.
 const UNSALVAGED: &str = "unsalvaged";
-/// The packs or trees that one command line names.
-const ID_BATCH: usize = 500;
 /// The first version of restic that saves what is sound in a damaged pack.
 const SALVAGES_SINCE: (u32, u32) = (0, 17);
 /// What `restic check` says of packs that are sound, or that it may yet read.
@@ -221,8 +219,8 @@ pub fn lacks_data(restic: &Restic, backup: &Backup) -> Result<bool> {
     is_damaged(restic.run(&["stats", "--mode", "raw-data", "--no-lock", &backup.id]))
 }
 
-/// The files that restic's `complaints` name. Those on this machine are verified against their names, which are their
-/// digests: restic also complains of a file that it may not read.
+/// The files that restic's `complaints` name. Each is read again, and verified against its name, which is its digest:
+/// restic also complains of a file that it may not read, or could not fetch.
 fn damaged_files(restic: &Restic, kind: Kind, complaints: &str) -> Result<Vec<String>> {
     let all = match kind {
         _ if complaints.is_empty() => Vec::new(),
@@ -238,11 +236,24 @@ fn damaged_files(restic: &Restic, kind: Kind, complaints: &str) -> Result<Vec<St
             Some(path) => {
                 has_digest(&path, &id).map_err(|error| Error::file("read", &path, error))?
             }
-            None => false,
+            None => is_sound_remotely(restic, kind, &id)?,
         };
         damaged.extend((!is_sound).then_some(id));
     }
     Ok(damaged)
+}
+
+fn is_sound_remotely(restic: &Restic, kind: Kind, id: &str) -> Result<bool> {
+    let read = match kind {
+        Kind::Pack => restic
+            .run(&["cat", "pack", "--no-lock", id])
+            .map(|it| hearth_pack::digest(&it).to_string() == id),
+        // restic prints it decrypted, and has checked it.
+        Kind::Snapshot => restic
+            .run(&["cat", "snapshot", "--no-lock", id])
+            .map(|_| true),
+    };
+    read.or_else(|error| is_damaged(Err::<(), _>(error)).map(|_| false))
 }
 
 fn has_digest(path: &Path, id: &str) -> io::Result<bool> {

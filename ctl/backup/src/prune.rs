@@ -17,15 +17,13 @@ use super::catalog::{Backup, Catalog};
 use super::damage::lacks_data;
 use super::record::{awaits_repair, noting_damage, record_removal};
 use super::reserve;
-use super::restic::{NO_SPACE_ADVICE, Restic};
+use super::restic::{ID_BATCH, NO_SPACE_ADVICE, Restic};
 use super::retention::kept;
 use super::store::Store;
 use crate::Scope;
 
 /// The passes of a backup are abandoned when its last attempt began this many seconds ago.
 const ABANDONED_AFTER_S: u64 = 60 * 86_400;
-/// The snapshots that one command line names.
-const FORGET_BATCH: usize = 500;
 /// The advice for a repository that is too full to be pruned.
 const LAST_RESORT: &str = ": restic has to write a lock and a new index before it can free anything. Free about 100 MB \
                            there, or raise the quota, and repeat this";
@@ -34,7 +32,8 @@ const LAST_RESORT: &str = ": restic has to write a lock and a new index before i
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PruneRequest {
-    /// Guests whose backups are all removed. Otherwise those of a deleted guest stay for ever.
+    /// Guests whose backups are all removed. Otherwise those of a deleted guest stay for ever. If a deleted guest and a
+    /// present one have had the name, it means the deleted one.
     #[serde(default)]
     pub forget: Vec<String>,
 }
@@ -52,8 +51,8 @@ pub struct Pruned {
 ///
 /// # Errors
 /// Those of [`Store::plan_prune`].
-pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
-    let mut plan = Store::of(client).plan_prune(request)?;
+pub fn plan_prune(client: &mut Client, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
+    let mut plan = Store::of(client)?.plan_prune(request)?;
     // A rename by `was` leaves a guest's backups under its former name.
     let renamed = lock::read(&client.config().path)
         .ok()
@@ -99,11 +98,11 @@ impl Request<Scope> for PruneRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Pruning)> {
         check_may_prune(client)?;
-        Store::of(client).check_prune(self)
+        Store::of(client)?.check_prune(self)
     }
 
     fn run(&self, client: &mut Client, pruning: Pruning, _: &Effects) -> Result<Pruned> {
-        let pruned = Store::of(client).remove(pruning);
+        let pruned = Store::of(client)?.remove(pruning);
         let pruned = noting_damage(client, pruned)?;
         record_removal(client, &pruned.removed).map(|()| pruned)
     }
@@ -133,7 +132,14 @@ impl Store {
         let removed = self.expired(&catalog, request)?;
         let of_guests = catalog.complete.len() - catalog.of(None).count();
         let step = format!("{} of {of_guests} backups stay", of_guests - removed.len());
-        let effects = Effects::step(step).losing(removed.iter().map(|it| self.loss(it, "")));
+        let is_doubtful =
+            |it: &&Backup| it.guest.is_some() && !it.is_own() && !removed.contains(it);
+        let doubtful = catalog.complete.iter().filter(is_doubtful).count();
+        let doubt = (doubtful > 0).then(|| {
+            text!("{doubtful} of those are not known to be this cluster's, and stay until `hearth backup adopt`")
+        });
+        let effects = Effects::steps([step.into()].into_iter().chain(doubt))
+            .losing(removed.iter().map(|it| self.loss(it, "")));
         let forgotten = request.forget.clone();
         Ok((
             effects,
@@ -200,11 +206,35 @@ impl Store {
                 .any(|it| it.guest.as_ref() == Some(name))
         };
         for guest in request.forget.iter().filter(|it| !is_unfinished(it)) {
-            catalog.select(Some(guest), &Default::default())?;
+            let newest = catalog.select(Some(guest), &Default::default())?;
+            if catalog.of(Some(guest)).all(|it| it.inherited) {
+                return Err(Code::Conflict.error(text!(
+                    "the backups of {guest} belong to cluster {}. If that is lost for good, `hearth backup adopt` \
+                     takes them over",
+                    newest.origin()
+                )));
+            }
         }
         let mut series = BTreeMap::<_, Vec<&Backup>>::new();
-        for backup in catalog.complete.iter().rev() {
-            let key = (&backup.guest, &backup.repository, backup.series);
+        let is_forgotten = |backup: &Backup| {
+            let Some(name) = backup
+                .guest
+                .as_ref()
+                .filter(|it| request.forget.contains(it))
+            else {
+                return false;
+            };
+            // A name that a deleted guest has had means that one, so that its successor keeps its backups.
+            let is_deleted = |it: &Backup| !it.inherited && !catalog.is_of_present_guest(it);
+            !backup.inherited && (is_deleted(backup) || !catalog.of(Some(name)).any(is_deleted))
+        };
+        for backup in catalog
+            .complete
+            .iter()
+            .rev()
+            .filter(|it| it.is_own() || is_forgotten(it))
+        {
+            let key = (&backup.guest, &backup.repository, &backup.guest_id);
             series.entry(key).or_default().push(backup);
         }
         let (now, zone) = (self.environment.unix_ms() / 1000, TimeZone::system());
@@ -216,7 +246,7 @@ impl Store {
             };
             let times: Vec<_> = backups.iter().map(|it| it.time).collect();
             let stays = match self.config.policy(guest) {
-                _ if request.forget.contains(guest) => vec![false; times.len()],
+                _ if is_forgotten(backups[0]) => vec![false; times.len()],
                 Some(policy) if self.config.guests.contains_key(guest) => {
                     kept(&times, policy.keep, now, &zone)
                 }
@@ -269,7 +299,7 @@ fn free_space(restic: &Restic) -> Result<()> {
     let way_out = if unreadable.is_empty() {
         text!("`{command} prune --max-repack-size 0` frees what it can without reading the data")
     } else {
-        let describe = |it: &&Backup| format!("{it} in cluster {}", it.cluster);
+        let describe = |it: &&Backup| format!("{it} in cluster {}", it.origin());
         let ids = Vec::from_iter(unreadable.iter().map(|it| it.id.as_str()));
         text!(
             "give up what restic cannot read ({}) with `{command} forget {}`, and run `hearth backup prune --force`",
@@ -282,6 +312,6 @@ fn free_space(restic: &Restic) -> Result<()> {
 
 /// Removes snapshots, and leaves their data to the next pruning.
 pub fn forget(restic: &Restic, ids: &[&str]) -> Result<()> {
-    let mut batches = ids.chunks(FORGET_BATCH);
+    let mut batches = ids.chunks(ID_BATCH);
     batches.try_for_each(|batch| restic.run(&[&["forget"], batch].concat()).map(drop))
 }

@@ -8,13 +8,12 @@ use hearth_client::edit::{Backups, EditRequest, EditWithBackups, plan_edit_with}
 use hearth_client::executor::refusal;
 use hearth_client::{Client, Code, Planned, Result};
 
+use super::catalog::ownership::id_text;
 use super::catalog::renamed::TAG;
-use super::catalog::{Backup, Catalog, record_time};
+use super::catalog::{Backup, Catalog};
+use super::restic::ID_BATCH;
 use super::store::Store;
 use super::stored::Stored;
-
-/// The snapshots that one command line names.
-const BATCH: usize = 500;
 
 /// Plans a change of a guest. If that is a rename, its backups follow it.
 ///
@@ -27,19 +26,10 @@ pub fn plan_edit(client: &mut Client, request: &EditRequest) -> Result<Planned<E
 impl Catalog {
     /// The backups of the guest that is called `name` and has this record, without those of earlier namesakes.
     fn own<'a>(&'a self, name: &'a str, record: BackupRecord) -> Vec<&'a Backup> {
-        // While it had another name, a namesake may have been backed up too.
-        let renamed_at = |it: &Backup| it.former_names.last().map(|it| it.until);
-        let named_at = self.of(Some(name)).filter_map(renamed_at).max();
-        let is_own = |it: &&Backup| {
-            let has_name = named_at.is_none_or(|at| renamed_at(it).unwrap_or(it.time) >= at);
-            let is_later = record.since != 0 && record_time(it.time) >= record.since;
-            has_name && (it.is_recorded_as(record.succeeded_at) || is_later)
-        };
-        let series = |it: &'a Backup| (&it.repository, it.series);
-        let own = BTreeSet::from_iter(self.of(Some(name)).filter(is_own).map(series));
-        self.of(Some(name))
-            .filter(|it| own.contains(&series(it)))
-            .collect()
+        let recorded = || Some(self.recorded(name, record)?.guest_id.clone());
+        let guest_id = record.guest_id.map(id_text).or_else(recorded);
+        let is_own = |it: &&Backup| it.is_own() && Some(&it.guest_id) == guest_id.as_ref();
+        self.of(Some(name)).filter(is_own).collect()
     }
 
     /// The present name of the guest that was called `name` at `time`, if it has been renamed since.
@@ -104,35 +94,34 @@ fn catalog(store: &Store, name: &str, record: BackupRecord) -> Result<Catalog> {
 struct Repositories;
 
 impl Backups for Repositories {
-    fn count(&self, client: &Client, name: &str, record: BackupRecord) -> Result<usize> {
-        Ok(catalog(&Store::of(client), name, record)?
+    fn count(&self, client: &mut Client, name: &str, record: BackupRecord) -> Result<usize> {
+        Ok(catalog(&Store::of(client)?, name, record)?
             .own(name, record)
             .len())
     }
 
     fn rename(
         &self,
-        client: &Client,
+        client: &mut Client,
         (old, new): (&str, &str),
         record: BackupRecord,
     ) -> Result<()> {
-        let store = Store::of(client);
+        let store = Store::of(client)?;
         let before = catalog(&store, old, record)?;
         let own = before.own(old, record);
         for repository in BTreeSet::from_iter(own.iter().map(|it| &it.repository)) {
             let here = Vec::from_iter(own.iter().filter(|it| it.repository == *repository));
-            let namesakes = before
-                .of(Some(new))
-                .filter(|it| it.repository == *repository);
-            let free = namesakes
-                .map(|it| it.number.saturating_add(1))
-                .max()
-                .unwrap_or(0);
+            let renamed = Backup {
+                guest: Some(new.into()),
+                ..(**here[0]).clone()
+            };
+            // Numbers start at 1, so a name without backups shifts none.
+            let free = before.next_number(&renamed);
             let shift = free.saturating_sub(here.iter().map(|it| it.series).min().unwrap_or(0));
             let tag = format!("{TAG}={new}:{shift}:{}", client.unix_ms());
             client.step(format!("renaming the backups of {old} in {repository}"));
             let restic = store.restic(repository)?;
-            for batch in here.chunks(BATCH) {
+            for batch in here.chunks(ID_BATCH) {
                 let ids = batch.iter().map(|it| it.id.as_str());
                 restic.run(&Vec::from_iter(
                     ["tag", "--add", &tag].into_iter().chain(ids),

@@ -11,7 +11,8 @@ use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Backup;
+use super::catalog::ownership::ClusterIdentity;
+use super::catalog::{Backup, Catalog};
 use super::damage::{Damage, lacks_data};
 use super::prune::forget;
 use super::record::{self, record_damage, record_removal};
@@ -47,19 +48,24 @@ pub struct Repaired {
 /// A repository cannot be reached, or has damaged files that only the operator can delete.
 pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
     let renewed = renewed_guests(client)?;
-    let store = Store::of(client);
-    let (view, catalog, key_tag) = (client.view()?, store.catalog()?, client.key().cluster);
+    let store = Store::of(client)?;
+    let catalog = store.catalog()?;
     // An earlier guest of the same name, or an earlier site, gets no new backup.
     let is_continued = |backup: &Backup| {
-        let is_current = |it: &Backup| match it.guest.as_deref() {
-            None => it.key_tag == key_tag && !renewed.is_empty(),
-            Some(name) => {
-                renewed.iter().any(|it| it.0 == name)
-                    && it.is_recorded_as(record::succeeded_at(&view, name))
+        let own = catalog
+            .complete
+            .iter()
+            .find(|it| it.id == backup.id && it.is_own());
+        own.is_some_and(|own| match own.guest.as_deref() {
+            None => {
+                !renewed.is_empty()
+                    && catalog
+                        .of(None)
+                        .rfind(|it| it.is_own())
+                        .is_some_and(|it| it.is_in_series_of(own))
             }
-        };
-        let mut all = catalog.of(backup.guest.as_deref());
-        all.any(|it| (&it.cluster, it.series) == (&backup.cluster, backup.series) && is_current(it))
+            Some(name) => renewed.iter().any(|it| it.0 == name) && catalog.is_of_present_guest(own),
+        })
     };
     let mut plan = RepairPlan {
         damage: Vec::new(),
@@ -83,7 +89,7 @@ pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
                 plan.destroys.push(text!(
                     "{backup} in cluster {} is damaged, and no new backup takes its place. It stays, but restic \
                      restores what is left of it only before the repair: `{} restore {} --target FOLDER`",
-                    backup.cluster,
+                    backup.origin(),
                     damage.restic.command_line(),
                     backup.id
                 ));
@@ -122,6 +128,7 @@ impl Request<Scope> for RepairPlan {
 
     fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Repaired> {
         let exclusive = exclude_others(client)?;
+        let own_id = ClusterIdentity::of(client)?.id()?;
         if !self.damage.is_empty() {
             // That stays if the repair is interrupted, and has each new backup read back.
             record_damage(client);
@@ -143,15 +150,24 @@ impl Request<Scope> for RepairPlan {
         for damage in &self.damage {
             let is_renewed = |name: &str| answer.guests.iter().any(|it| it.guest == name);
             let has_site = !answer.guests.is_empty() && !failed.contains_key(SITE);
-            let mut unmended = Vec::new();
-            for backup in &damage.backups {
+            // The new backups' run may have marked these, which gives them other IDs.
+            let mut catalog = Catalog::default();
+            catalog.read(&damage.restic)?;
+            let (mut removed, mut kept) = (Vec::new(), Vec::new());
+            for planned in &damage.backups {
+                let identity =
+                    |it: &Backup| (it.guest.clone(), it.number, it.time, it.source, it.key_tag);
+                let backup = catalog
+                    .complete
+                    .iter()
+                    .find(|it| identity(it) == identity(planned))
+                    .unwrap_or(planned);
+                let is_replaced = self.replaced.contains(&planned.id)
+                    && backup.guest.as_deref().map_or(has_site, is_renewed);
                 if lacks_data(&damage.restic, backup)? {
-                    unmended.push(backup.clone());
+                    if is_replaced { &mut removed } else { &mut kept }.push(backup.clone());
                 }
             }
-            let (removed, kept): (Vec<_>, Vec<_>) = unmended.into_iter().partition(|it| {
-                self.replaced.contains(&it.id) && it.guest.as_deref().map_or(has_site, is_renewed)
-            });
             let ids = removed
                 .iter()
                 .chain(&damage.passes)
@@ -161,7 +177,7 @@ impl Request<Scope> for RepairPlan {
             if kept.is_empty() {
                 answer.problems.extend(remaining_damage(damage)?);
             }
-            let kept = kept.iter().map(|it| kept_text(client, damage, it));
+            let kept = kept.iter().map(|it| kept_text(&own_id, damage, it));
             answer.problems.extend(kept);
         }
         record_removal(client, &answer.removed)?;
@@ -214,17 +230,17 @@ fn renewed_guests(client: &mut Client) -> Result<Vec<(String, RepositoryConfig)>
     Ok(targets)
 }
 
-fn kept_text(client: &Client, damage: &Damage, backup: &Backup) -> Text {
-    let cluster = &backup.cluster;
+fn kept_text(own_id: &str, damage: &Damage, backup: &Backup) -> Text {
+    let cluster = backup.origin();
     let forget = format!("`{} forget {}`", damage.restic.command_line(), backup.id);
-    match cluster == client.outline.cluster.as_str() {
+    match backup.cluster_id == own_id || !backup.is_marked {
         true => text!(
             "{backup} is damaged, and has no successor. If you do not need what is left of it, remove it with \
              {forget}, and repeat `hearth backup repair`"
         ),
         false => text!(
-            "{backup} in cluster {cluster} is damaged. Run `hearth backup repair` there or remove it with \
-             {forget}, and then repeat it here"
+            "{backup} in cluster {cluster} is damaged. Remove it with {forget}, or run `hearth backup repair` there if \
+             that cluster still exists. Then repeat this"
         ),
     }
 }

@@ -1,6 +1,7 @@
 //! Adds backups to one repository: finds each one's parent and series, and keeps the boards' snapshots to match.
 
 use hearth_client::backup_lock::Turn;
+use hearth_client::backup_schedule::location_digest;
 use hearth_client::guest_agent::FreezeOutcome;
 use hearth_client::managed::move_count;
 use hearth_client::{Client, ClusterView, Code, Result};
@@ -8,8 +9,10 @@ use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::ownership::{ClusterIdentity, id_text, own_guest_id, parse_id};
 use super::catalog::{Backup, Catalog, record_time};
 use super::job::{Job, Parent};
+use super::reconcile::reconcile;
 use super::restic::Restic;
 use super::run::Occasion;
 use super::upload::Attempts;
@@ -42,6 +45,7 @@ pub struct GuestBackup {
 pub struct Repository {
     restic: Restic,
     catalog: Catalog,
+    cluster_id: String,
 }
 
 /// Whether any guest has been backed up or restored since the cluster was founded.
@@ -52,13 +56,15 @@ fn has_made_backups(view: &ClusterView) -> bool {
 
 impl Repository {
     pub fn open(client: &mut Client, config: &RepositoryConfig) -> Result<Self> {
-        let (restic, mut catalog) = (Restic::open(config, client)?, Catalog::default());
+        let restic = Restic::open(config, client)?;
         if record::knows_of_damage(&client.view()?) {
             restic.doubt();
         }
-        catalog.read(&restic)?;
-        catalog.retain_cluster(client.outline.cluster.as_str());
-        Ok(Self { restic, catalog })
+        Ok(Self {
+            catalog: reconcile(client, &restic)?,
+            cluster_id: ClusterIdentity::of(client)?.id()?,
+            restic,
+        })
     }
 
     /// True once a backup of this run has met damage in it.
@@ -81,15 +87,12 @@ impl Repository {
         let bases = self.catalog.complete.iter().filter(is_base);
         let base = bases.max_by_key(|it| it.time);
         let record = before.view.state.backup_record(before.guest);
+        let guest_id = record
+            .guest_id
+            .unwrap_or_else(|| own_guest_id(&before.view.state, before.guest));
         let all = || self.catalog.of(Some(name));
-        // A restore sets the record, so that counts before a snapshot of what the guest was until then.
-        let recorded = all().rfind(|it| it.is_recorded_as(record.succeeded_at));
-        // Its last backup may have been lost, and any since its first attempt is its own.
-        let is_own =
-            |it: &&Backup| (record.since..record.succeeded_at).contains(&record_time(it.time));
-        let previous = recorded
-            .or(base.filter(|it| it.guest.as_deref() == Some(name)))
-            .or_else(|| all().rfind(is_own));
+        let series = all().filter(|it| parse_id(&it.guest_id) == Some(guest_id));
+        let previous = series.max_by_key(|it| (it.ownership, it.number));
         // A guest that was created in a cluster with backups of its own is known to be a new one. Those of the
         // boot package were created at log index zero.
         let created_at = before
@@ -98,15 +101,25 @@ impl Repository {
             .guest(before.guest)
             .map(|it| it.created_at);
         let is_known_new = created_at.is_some_and(|it| it.0 != 0) && has_made_backups(&before.view);
+        let cluster = client.outline.cluster.as_str();
+        let is_namesakes = |it: &&Backup| {
+            !it.is_own() && it.cluster == cluster && it.guest.as_deref() == Some(name)
+        };
         if occasion == Occasion::Scheduled
             && previous.is_none()
             && !is_known_new
-            && let Some(hidden) = all().next_back()
+            && let Some(hidden) = self
+                .catalog
+                .all_complete()
+                .filter(is_namesakes)
+                .max_by_key(|it| it.time)
         {
             return Err(Code::Conflict.error(text!(
-                "{name} does not descend from {hidden}, so the schedule does not make it the newest. If this cluster is a \
-                 rehearsal, stop it. If it was founded again, run `hearth backup restore {name}`. If {name} is meant \
-                 to start afresh, run `hearth backup run {name}` once"
+                "{name} does not descend from {hidden} in cluster {}, so the schedule does not put another before it. \
+                 If this cluster is a rehearsal, stop it. If it replaces that one, run `hearth backup restore {name} \
+                 --from-cluster {}`. If {name} is meant to start afresh, run `hearth backup run {name}` once",
+                hidden.origin(),
+                hidden.cluster_id
             )));
         }
         // An unfinished backup is a parent like any other, whose unread segments count as changed.
@@ -119,6 +132,10 @@ impl Repository {
             .or(base)
             .map(|it| it.source);
         snapshot::delete_others(client, name, kept);
+        let repository_id = match record.repository_id {
+            0 => self.restic.repository_id()?,
+            known => known,
+        };
         let taken = snapshot::take(client, name)?;
         // Damage that a verification has found since the run began would not count against this backup.
         if record::knows_of_damage(&client.view()?) {
@@ -132,7 +149,7 @@ impl Repository {
             moves: move_count(&before.view, name),
             source: taken.id,
             keep: policy.and_then(|it| Some(it.as_ref()?.keep)),
-            ..self.next(client, Some(name), previous)
+            ..self.next(client, Some(name), id_text(guest_id), previous)
         };
         let pass = pass.filter(|_| !is_full);
         if pass.is_some() {
@@ -154,6 +171,9 @@ impl Repository {
         };
         record::update(client, name, |it| {
             (it.succeeded_at, it.failed_at) = (record_time(made.time), 0);
+            it.guest_id = Some(guest_id);
+            it.repository_id = repository_id;
+            it.location = location_digest(&made.repository);
         })?;
         Ok(Some(GuestBackup {
             guest: name.into(),
@@ -191,11 +211,10 @@ impl Repository {
         if occasion == Occasion::Scheduled && last.is_some() && !has_made_backups(&view) {
             return Ok(());
         }
-        // A cluster that was founded anew may be half restored, and must not pass for the old one.
-        let mut guests = view.state.guests();
-        let has_history = guests.any(|it| view.state.backup_record(it.0).since != 0);
-        let previous = last.filter(|it| has_history && it.key_tag == client.key().cluster);
-        let backup = self.next(client, None, previous);
+        let own = self.catalog.of(None).filter(|it| it.is_own());
+        let previous = own.max_by_key(|it| (it.guest_id == self.cluster_id, it.number));
+        let site_id = previous.map_or(&self.cluster_id, |it| &it.guest_id);
+        let backup = self.next(client, None, site_id.clone(), previous);
         let is_needed =
             |job: &Job| is_full || previous.is_none_or(|it| it.source != job.backup.source);
         let Some(job) = Job::for_site(client, &view, backup)?.filter(is_needed) else {
@@ -209,18 +228,28 @@ impl Repository {
     }
 
     /// The next backup of a guest or the site. It continues the series of `previous`, or begins one.
-    fn next(&self, client: &Client, guest: Option<&str>, previous: Option<&Backup>) -> Backup {
-        let last = self.catalog.of(guest).next_back();
-        let number = last.map_or(1, |it| it.number.saturating_add(1));
-        Backup {
+    fn next(
+        &self,
+        client: &Client,
+        guest: Option<&str>,
+        guest_id: String,
+        previous: Option<&Backup>,
+    ) -> Backup {
+        let backup = Backup {
             guest: guest.map(String::from),
-            number,
-            series: previous.map_or(number, |it| it.series),
             time: client.unix_ms() / 1000,
             cluster: client.outline.cluster.to_string(),
+            cluster_id: self.cluster_id.clone(),
+            guest_id,
             key_tag: client.key().cluster,
             repository: self.restic.config.location.clone(),
             ..Backup::default()
+        };
+        let number = self.catalog.next_number(&backup);
+        Backup {
+            number,
+            series: previous.map_or(number, |it| it.series),
+            ..backup
         }
     }
 

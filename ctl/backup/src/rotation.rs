@@ -3,7 +3,7 @@
 //! A *round* reads all packs, in 256 parts by the first byte of their IDs. Each day the schedule checks the
 //! repositories' structure, and reads as many parts as the budget allows. The cluster state has the position.
 
-use cluster_proto::state::types::{Operation, Verification};
+use cluster_proto::state::types::{Operation, Verification, VerificationOutcome};
 use hearth_client::backup_schedule::CLOCK_TOLERANCE_S;
 use hearth_client::executor::{self, Effects, Request};
 use hearth_client::submit::submit;
@@ -57,7 +57,7 @@ impl Request<Scope> for ScheduledVerification {
     type Output = PartVerified;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, ())> {
-        Store::of(client).repositories()?;
+        Store::offline(client).repositories()?;
         Ok((Effects::step("a part of the backups is read back"), ()))
     }
 
@@ -69,7 +69,12 @@ impl Request<Scope> for ScheduledVerification {
         }
         let mut record = verified.as_ref().map_or(before, |it| it.0);
         record.attempted_at = now;
-        if verified.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+        record.outcome = match &verified {
+            Ok(_) => VerificationOutcome::Sound,
+            Err(error) if error.code == Code::Damaged => VerificationOutcome::Damaged,
+            Err(_) => VerificationOutcome::Incomplete,
+        };
+        if record.outcome == VerificationOutcome::Damaged {
             record_damage(client);
         }
         let recorded =
@@ -85,7 +90,7 @@ impl Request<Scope> for ScheduledVerification {
 
 /// Returns the new record, and about how many bytes it has read.
 fn verify(client: &Client, record: Verification, now: u32) -> Result<(Verification, u64)> {
-    let store = Store::of(client);
+    let store = Store::offline(client);
     let open = |location| store.restic(location);
     let all = Result::<Vec<_>>::from_iter(
         store

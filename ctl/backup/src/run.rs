@@ -11,6 +11,7 @@ use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::ownership::own_guest_id;
 use super::left_out::{self, LeftOutVolume};
 use super::repository::{GuestBackup, Repository};
 use super::store::{not_configured, policy_of};
@@ -162,7 +163,13 @@ pub(super) fn back_up(
         );
         client.step(format!("backing up {name}"));
         let started = record::now(client);
+        let uid = client
+            .view()
+            .ok()
+            .and_then(|view| Some(own_guest_id(&view.state, view.guest_named(&name).ok()?)));
         let result = record::update(client, &name, |it| {
+            // One with backups from before 0.4.0 gets their ID when the repository is opened.
+            it.guest_id = it.guest_id.or(uid.filter(|_| it.succeeded_at == 0));
             it.since = if it.since == 0 { started } else { it.since };
         })
         .and_then(|()| {

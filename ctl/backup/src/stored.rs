@@ -7,6 +7,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::ChildStdout;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ pub struct Stored {
     pub series: Vec<Backup>,
     /// The passes of that guest's unfinished backup.
     pub passes: Vec<Backup>,
+    /// True if the cluster's guest of that name is the one that it was made of, or was restored from that.
+    pub is_of_present_guest: bool,
     pub contents: Contents,
     pub site: Site,
 }
@@ -49,6 +52,7 @@ impl Stored {
             backup,
             series,
             passes: Vec::new(),
+            is_of_present_guest: false,
             contents,
         })
     }
@@ -119,15 +123,6 @@ impl Stored {
         Ok(true)
     }
 
-    /// A volume as an image for a board. It has read its first segment, since restic may take longer to start than a
-    /// board waits.
-    pub fn disk_image(&self, volume: &StoredVolume) -> Result<DiskImage> {
-        let mut segments = self.segments(volume);
-        let current = segments.next()?;
-        let reader = Box::new(SegmentImage { segments, current });
-        Ok(DiskImage::from_reader(&volume.name, volume.bytes, reader))
-    }
-
     /// Writes an image to an empty file, which is at `path`.
     pub fn write_image(&self, sha256: &str, file: File, path: &Path) -> Result<FoundImage> {
         let name = format!("/{}", image_path(sha256));
@@ -179,6 +174,31 @@ impl VolumeSource {
             stream: None,
             next: 0,
         }
+    }
+
+    /// Lends it to `read` as an image for a board, which may begin anywhere if it `is_resumed`. restic has started by
+    /// then, since that may take longer than a board waits. If restic fails later, that is the error.
+    pub fn with_image<T>(
+        &self,
+        is_resumed: bool,
+        read: impl FnOnce(&mut DiskImage) -> Result<T>,
+    ) -> Result<T> {
+        let mounted = is_resumed
+            .then(|| self.clone().random_access())
+            .filter(RandomAccess::has_mount);
+        let failure = Arc::<OnceLock<Error>>::default();
+        let mut reader = SegmentImage {
+            segments: self.segments(),
+            mounted,
+            current: None,
+            failure: failure.clone(),
+        };
+        if let Some(first) = self.volume.segments.keys().next() {
+            reader.seek(*first)?;
+        }
+        let mut image =
+            DiskImage::from_reader(&self.volume.name, self.volume.bytes, Box::new(reader));
+        read(&mut image).map_err(|error| failure.get().cloned().unwrap_or(error))
     }
 
     /// Prepares to read any of its segments.
@@ -347,12 +367,23 @@ fn unpack(archive: ChildStdout, to: &SyncSender<io::Result<Vec<u8>>>) -> io::Res
 
 struct SegmentImage {
     segments: Segments,
+    /// If set, it is read instead, so that nothing before the first segment that is needed has to be fetched.
+    mounted: Option<RandomAccess>,
     current: Option<(u32, Vec<u8>)>,
+    /// An image's own errors have no code.
+    failure: Arc<OnceLock<Error>>,
 }
 
 impl SegmentImage {
     /// The bytes of a segment that holds data. An earlier one than the last starts the stream again.
     fn seek(&mut self, number: u32) -> Result<&[u8]> {
+        if let Some(mounted) = self
+            .mounted
+            .as_ref()
+            .filter(|_| self.current.as_ref().is_none_or(|it| it.0 != number))
+        {
+            self.current = Some((number, mounted.read(number)?));
+        }
         if self.current.as_ref().is_none_or(|it| it.0 > number) {
             (self.segments.stream, self.segments.next, self.current) = (None, 0, None);
         }
@@ -376,7 +407,10 @@ impl ReadAt for SegmentImage {
             let part;
             (part, bytes) = bytes.split_at_mut(bytes.len().min(SEGMENT_BYTES as usize - at));
             if self.segments.source.volume.segments.contains_key(&number) {
-                let segment = self.seek(number).map_err(io::Error::other)?;
+                let failure = self.failure.clone();
+                let segment = self
+                    .seek(number)
+                    .map_err(|error| io::Error::other(failure.get_or_init(|| error).clone()))?;
                 part.copy_from_slice(&segment[at..][..part.len()]);
             } else {
                 part.fill(0);

@@ -6,6 +6,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::state::types::{Manager, Operation, TrialOutcome, VolumeKind, Wanted};
 use hearth_client::backup_lock::exclude_others;
+use hearth_client::containers::{AppVerdict, judge_copy};
 use hearth_client::executor::{self, Effects, Executable, Request};
 use hearth_client::guest_agent::is_answering;
 use hearth_client::guests::console::Console;
@@ -58,12 +59,21 @@ pub struct TrialRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialResult {
-    /// The backup has booted.
+    /// The backup has booted, and a container's app was healthy.
     Passed,
-    /// It could not be restored, or did not boot.
+    /// It has booted, but its app needs a share or the network, which a trial lacks.
+    BootedOnly,
+    /// It could not be restored, did not boot, or its app has failed.
     Failed,
-    /// The cluster had no memory or space to spare, or was shutting down.
+    /// The cluster had no memory or space to spare or was shutting down, or the repository was out of reach.
     Skipped,
+}
+
+impl TrialResult {
+    /// True if the trial has done all that it can, and found no fault.
+    pub fn has_booted(self) -> bool {
+        matches!(self, Self::Passed | Self::BootedOnly)
+    }
 }
 
 /// A restore that was tried.
@@ -75,6 +85,9 @@ pub struct Tried {
     pub number: Option<u32>,
     /// How it has ended.
     pub result: TrialResult,
+    /// True if it has fetched only a sample of the backup, and taken the rest from a board.
+    #[serde(default)]
+    pub partial: bool,
     /// Why. It may quote the guest's console.
     pub reason: Text,
 }
@@ -92,18 +105,15 @@ impl Executable for TrialRequest {
 }
 
 impl Request<Scope> for TrialRequest {
-    /// Its settings, and the time of the guest's last good backup.
-    type Found = (TrialPolicy, u32);
+    type Found = TrialPolicy;
     type Output = Tried;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let policy = policy_of(&client.outline.backup, &self.guest)?
             .trial
             .clone();
-        let view = client.view()?;
-        view.guest_named(&self.guest)?;
-        let succeeded_at = record::succeeded_at(&view, &self.guest);
-        Ok((Effects::default(), (policy, succeeded_at)))
+        client.view()?.guest_named(&self.guest)?;
+        Ok((Effects::default(), policy))
     }
 
     fn run(&self, client: &mut Client, found: Self::Found, _: &Effects) -> Result<Tried> {
@@ -126,7 +136,7 @@ pub fn plan_scheduled_trial(client: &mut Client, guest: String) -> Result<Planne
 impl_plan!(Planned<ScheduledTrial> => Tried);
 
 impl Request<Scope> for ScheduledTrial {
-    type Found = (TrialPolicy, u32);
+    type Found = TrialPolicy;
     type Output = Tried;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
@@ -148,17 +158,18 @@ impl TrialRequest {
     }
 
     /// Runs a trial that fetches at most `budget` bytes of the volumes.
-    fn run_within(
-        &self,
-        client: &mut Client,
-        found: (TrialPolicy, u32),
-        budget: u64,
-    ) -> Result<Tried> {
-        let (guest, (policy, succeeded_at)) = (self.guest.clone(), found);
+    fn run_within(&self, client: &mut Client, policy: TrialPolicy, budget: u64) -> Result<Tried> {
+        let guest = self.guest.clone();
         let _exclusive = exclude_others(client)?;
         remove_trials(client);
-        let found = Store::of(client).find_for(client, &guest, succeeded_at, &Selection::default());
-        let stored = found.map(|it| it.0);
+        let stored = Store::of(client)?
+            .find_for(client, &guest, &Selection::default())
+            .map(|it| it.0);
+        if stored.as_ref().is_ok_and(|it| !it.is_of_present_guest) {
+            return Err(Code::NotFound.error(text!(
+                "the backups of that name are another guest's: `hearth backup run {guest}` makes one of this {guest}"
+            )));
+        }
         let number = stored.as_ref().ok().map(|it| it.backup.number);
         let is_partial = stored.as_ref().is_ok_and(|it| volume_bytes(it) > budget);
         let outcome = stored.and_then(|stored| {
@@ -178,28 +189,30 @@ impl TrialRequest {
         }
         let (result, reason) = match outcome {
             _ if was_cancelled => (TrialResult::Skipped, "it was cancelled".into()),
-            Ok(ended @ (TrialResult::Passed, _)) => ended,
+            Ok(ended) if ended.0.has_booted() => ended,
             _ if is_shutting_down => (TrialResult::Skipped, SHUTTING_DOWN.into()),
             Ok(ended) => ended,
             // Its import has had to make way for a guest.
             Err(error) if error.code == Code::NoSpace => (TrialResult::Skipped, error.message),
+            Err(error) if error.code == Code::Unreachable => (TrialResult::Skipped, error.message),
             Err(error) => (TrialResult::Failed, error.message),
         };
         let now = record::now(client);
         record::update(client, &guest, |it| {
             it.trial_at = now;
-            (it.trial, it.trial_passed_at) = match result {
-                // A record shows a partial trial by a `trial_passed_at` that is not its `trial_at`.
-                TrialResult::Passed if is_partial => {
-                    (TrialOutcome::Passed, it.trial_passed_at.min(now - 1))
-                }
-                TrialResult::Passed => (TrialOutcome::Passed, now),
-                // Only a trial that passes clears a failure.
-                TrialResult::Skipped if it.trial != TrialOutcome::Failed => {
-                    (TrialOutcome::Skipped, it.trial_passed_at)
-                }
-                _ => (TrialOutcome::Failed, it.trial_passed_at),
+            it.trial = match result {
+                TrialResult::Passed => TrialOutcome::Passed,
+                TrialResult::BootedOnly => TrialOutcome::BootedOnly,
+                // Only a trial that boots clears a failure.
+                TrialResult::Skipped if it.trial != TrialOutcome::Failed => TrialOutcome::Skipped,
+                TrialResult::Skipped | TrialResult::Failed => TrialOutcome::Failed,
             };
+            if result.has_booted() {
+                it.is_trial_partial = is_partial;
+            }
+            if result == TrialResult::Passed {
+                it.trial_passed_at = now;
+            }
         })?;
         match was_cancelled {
             true => Err(Code::Cancelled.error("cancelled: the trial is removed")),
@@ -207,6 +220,7 @@ impl TrialRequest {
                 guest,
                 number,
                 result,
+                partial: is_partial,
                 reason,
             }),
         }
@@ -227,8 +241,8 @@ fn attempt(
     client.step(text!("restoring {} as {}", stored.describe(), trial.name()));
     // The guest comes first here: it is what tells the next trial which volumes a killed one has left.
     upload(client, stored, trial.name())?;
-    let guest = trial.create(client)?;
-    trial.import_all(client, stored, &mut Imported::default())?;
+    let guest = trial.create(client, &|_| Ok(()))?;
+    trial.import_all(client, &mut Imported::default())?;
     let view = client.view()?;
     // A stopped guest holds no memory, so another may have taken it meanwhile.
     let fits = |it| matches!(verdict(&view.state, guest, it), Verdict::Fits { .. });
@@ -238,8 +252,17 @@ fn attempt(
     }
     want(client, trial.name(), Wanted::Running)?;
     client.step(text!("booting {}", trial.name()));
-    let outcome = watch(client, guest, trial.name(), policy);
-    if !matches!(outcome, Ok((TrialResult::Passed, _))) && has_lost_volume(client, guest)? {
+    let position = stored.position()?;
+    let outcome = match stored.site.guests[position].is_container() {
+        true => {
+            let needs_network = policy.needs_network || !stored.site.after[position].is_empty();
+            let original = stored.backup.guest.as_deref().unwrap_or_default();
+            judge_copy(client, trial.name(), original, policy.timeout)
+                .map(|it| result_of(it, needs_network))
+        }
+        false => watch(client, guest, trial.name(), policy),
+    };
+    if !outcome.as_ref().is_ok_and(|it| it.0.has_booted()) && has_lost_volume(client, guest)? {
         return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
     }
     let (result, mut reason) = outcome?;
@@ -251,6 +274,27 @@ fn attempt(
         );
     }
     Ok((result, reason))
+}
+
+fn result_of(verdict: AppVerdict, needs_network: bool) -> (TrialResult, Text) {
+    match verdict {
+        AppVerdict::Healthy => (TrialResult::Passed, "its app was healthy".into()),
+        AppVerdict::NeedsShare(what) => (
+            TrialResult::BootedOnly,
+            text!("{what} needs a share, which a trial cannot reach"),
+        ),
+        AppVerdict::Failing(why) if needs_network => (
+            TrialResult::BootedOnly,
+            text!("its app needs the network, which a trial lacks: {why}"),
+        ),
+        AppVerdict::Failing(why) => (
+            TrialResult::Failed,
+            text!(
+                "{why}\nA trial has no network. If the app cannot run without one, set `trial_needs_network = true`"
+            ),
+        ),
+        AppVerdict::NotBooted(why) => (TrialResult::Failed, why),
+    }
 }
 
 /// True if the trial's board has deleted one of its volumes, as it does when its pool is full.
@@ -332,7 +376,7 @@ fn place(client: &mut Client, stored: &Stored, budget: Option<u64>) -> Result<Re
 }
 
 fn place_on(
-    client: &Client,
+    client: &mut Client,
     mut blueprint: Blueprint,
     (board, is_thin): (BoardId, bool),
     mut capacity: Capacity,

@@ -279,8 +279,15 @@ impl Upload<'_> {
         // restic reports success even if it could not write the tagged snapshot.
         let mut catalog = Catalog::default();
         catalog.read(self.restic)?;
-        catalog.retain_cluster(&self.backup.cluster);
-        let identity = |it: &Backup| (it.guest.clone(), it.number, it.time, it.source);
+        let identity = |it: &Backup| {
+            (
+                it.cluster_id.clone(),
+                it.guest.clone(),
+                it.number,
+                it.time,
+                it.source,
+            )
+        };
         let candidates = if pass == 0 {
             catalog.complete
         } else {

@@ -1,6 +1,7 @@
 //! Checks that a repository is sound, and that its backups hold what was read from the boards.
 
 use hearth_client::executor::{Effects, Request};
+use hearth_client::status::VerificationId;
 use hearth_client::{Client, Code, Result, Text, impl_plan};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,10 @@ pub struct VerifyRequest {
 }
 
 /// What was verified.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Verified {
+    /// `sound` or `damaged`. A verification that cannot finish is an error.
+    pub outcome: VerificationId,
     /// The backups that were read whole and match their digests.
     pub sound: Vec<Backup>,
     /// What is wrong, a sentence each.
@@ -36,15 +39,20 @@ impl Store {
     /// [recorded in the cluster](record_damage), as executing a plan does.
     ///
     /// # Errors
-    /// A repository cannot be reached, or the guest has no backup. Damage is part of the answer.
+    /// A repository cannot be read to the end, or the guest has no backup. Damage is part of the answer.
     pub fn verify(&self, request: &VerifyRequest) -> Result<Verified> {
         let (catalog, guest) = (self.catalog()?, request.guest.as_deref());
         if guest.is_some() {
             catalog.select(guest, &Default::default())?;
         }
-        let mut answer = Verified::default();
+        let mut answer = Verified {
+            outcome: VerificationId::Sound,
+            sound: Vec::new(),
+            problems: Vec::new(),
+        };
         let mut is_sound = |what: &str, result: Result<()>| match result {
-            Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {
+            Err(error) if error.code == Code::Damaged => {
+                answer.outcome = VerificationId::Damaged;
                 answer.problems.push(text!("{what}: {error}"));
                 Ok(false)
             }
@@ -58,9 +66,16 @@ impl Store {
         }
         for backup in &catalog.complete {
             let own = backup.guest.as_deref();
-            let is_newest = catalog
-                .select(own, &Default::default())
-                .is_ok_and(|it| it == *backup);
+            // Where it is not known which cluster is meant, the newest of each is read.
+            let last_of_cluster = || {
+                catalog
+                    .of(own)
+                    .rfind(|it| it.cluster_id == backup.cluster_id)
+            };
+            let is_newest = match catalog.select(own, &Default::default()) {
+                Ok(newest) => newest == *backup,
+                Err(_) => last_of_cluster() == Some(backup),
+            };
             if (guest.is_none() || own == guest)
                 && (request.all || is_newest)
                 && is_sound(&backup.to_string(), self.read_whole(backup))?
@@ -88,7 +103,7 @@ impl Request<Scope> for VerifyRequest {
     }
 
     fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Verified> {
-        let verified = Store::of(client).verify(self)?;
+        let verified = Store::of(client)?.verify(self)?;
         if !verified.problems.is_empty() {
             record_damage(client);
         }

@@ -12,10 +12,12 @@ pub mod guests {
 /// Entering a new guest into the cluster state, with an identity of its own.
 pub mod creation {
     pub use crate::cluster::images::{Recipient, upload_images};
+    pub use crate::operations::guests::addresses::refuse_if_in_use;
     pub use crate::workflows::clone::addresses::{random_mac, replace as replace_addresses};
     pub use crate::workflows::clone::definition::{detach, new_identity};
     pub use crate::workflows::create::entry::{
-        GuestEntry, assume_image, check_addresses, check_new_name, create_guest, rehearse_guest,
+        GuestEntry, assume_image, check_addresses, check_new_name, create_guest, fixed_addresses,
+        rehearse_guest,
     };
 }
 

@@ -1,5 +1,6 @@
 //! Configuration files, and diagnostics that point into them.
 
+use std::io::Read as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -18,12 +19,34 @@ pub struct Source {
     pub text: String,
 }
 
-/// Reads a text file, as [`decode`] does.
+/// The largest file with settings or keys that is read.
+pub const MAX_FILE_BYTES: u64 = 16 << 20;
+
+/// Reads a file with settings or keys.
 ///
 /// # Errors
-/// The file cannot be read, or is not text.
+/// It cannot be read, or has more than [`MAX_FILE_BYTES`].
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?
+        .take(MAX_FILE_BYTES + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        let trouble = format!(
+            "it has more than {} MiB; check that it is the file that you mean",
+            MAX_FILE_BYTES >> 20
+        );
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, trouble));
+    }
+    Ok(bytes)
+}
+
+/// Reads such a file as text, as [`decode`] does.
+///
+/// # Errors
+/// Those of [`read_bytes`], or it is not text.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&fs::read(path)?).ok_or_else(|| {
+    decode(&read_bytes(path)?).ok_or_else(|| {
         let trouble = "it is neither UTF-8 nor UTF-16 text; save it as UTF-8";
         io::Error::new(io::ErrorKind::InvalidData, trouble)
     })

@@ -12,7 +12,9 @@ use crate::database::Database;
 use crate::history::{self, EventLog, LoadHistory};
 use crate::host::Host;
 use crate::images::ImageStore;
-use crate::limits::{BACKUP_SCRATCH_BYTES, MAX_LISTINGS, MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
+use crate::limits::{
+    BACKUP_SCRATCH_BYTES, MAX_DOWNLOADS, MAX_LISTINGS, MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS,
+};
 use crate::monitor::Monitor;
 use crate::notify::{Inbox, Outbox};
 use crate::quota::Quota;
@@ -36,6 +38,7 @@ pub struct App {
     /// Streams and consoles, by their token's id.
     pub stream_slots: Quota<String>,
     pub listing_slots: Arc<Semaphore>,
+    pub download_slots: Arc<Semaphore>,
     pub upload_slots: Arc<Semaphore>,
 }
 
@@ -59,6 +62,7 @@ impl App {
             query_slots: Arc::new(Semaphore::new(MAX_QUERIES)),
             stream_slots: Quota::new(MAX_STREAMS),
             listing_slots: Arc::new(Semaphore::new(MAX_LISTINGS)),
+            download_slots: Arc::new(Semaphore::new(MAX_DOWNLOADS)),
             upload_slots: Arc::new(Semaphore::new(MAX_UPLOADS)),
             connector,
             host,

@@ -50,6 +50,11 @@ impl Connector {
         lock(&self.state).config.outline.cluster.to_string()
     }
 
+    /// The public tag of the cluster's key.
+    pub fn key_tag(&self) -> u32 {
+        lock(&self.state).config.key_tag()
+    }
+
     /// Reads something from the last configuration without mistakes.
     pub fn outline<T>(&self, read: impl FnOnce(&Outline) -> T) -> T {
         read(&lock(&self.state).config.outline)

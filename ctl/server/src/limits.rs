@@ -60,6 +60,8 @@ pub const QUERY_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const MAX_LISTINGS: usize = 2;
 /// How long one may take.
 pub const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
+/// Downloads from backups at the same time. Each takes a restic process, and up to 128 MiB of its own.
+pub const MAX_DOWNLOADS: usize = 2;
 /// Open event streams, and open console sockets.
 pub const MAX_STREAMS: usize = 128;
 /// Those of one token and its sessions.

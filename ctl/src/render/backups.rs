@@ -3,8 +3,8 @@
 use std::fmt;
 
 use hearth_backup::{
-    BackedUp, BackupList, FetchedFiles, FileList, GuestBackup, PartVerified, Pruned, Repaired,
-    Restored, TrialResult, Tried, Verified, WrittenFiles,
+    BackedUp, BackupList, BackupProject, FetchedFiles, FileList, GuestBackup, PartVerified, Pruned,
+    Repaired, Restored, TrialResult, Tried, Verified, WrittenFiles,
 };
 use hearth_client::Error;
 use hearth_client::guest_files::FileKind;
@@ -114,13 +114,15 @@ impl Render for BackupList {
             table::headed("GUEST | NUMBER | TAKEN | DATA | FROZEN | RESTIC ID | REPOSITORY | NOTE");
         for backup in &self.backups {
             let Some(guest) = &backup.guest else { continue };
-            let newest = self
-                .backups
-                .iter()
-                .rfind(|it| (&it.guest, &it.repository) == (&backup.guest, &backup.repository));
-            let note = match newest.is_some_and(|it| it.series != backup.series) {
-                true => "an earlier guest of this name",
-                false => "",
+            let newest = self.backups.iter().rfind(|it| {
+                !it.inherited && (&it.guest, &it.repository) == (&backup.guest, &backup.repository)
+            });
+            let note = if backup.inherited {
+                format!("of cluster {} (ID {})", backup.cluster, backup.cluster_id)
+            } else if newest.is_some_and(|it| it.guest_id != backup.guest_id) {
+                "an earlier guest of this name".into()
+            } else {
+                String::new()
             };
             rows.push(row![
                 guest,
@@ -229,7 +231,15 @@ impl Render for FileList {
         match self.files.is_empty() {
             true => writeln!(f, "the folder is empty"),
             false => table::write(f, &rows),
+        }?;
+        for BackupProject { name, volumes } in &self.projects {
+            write!(f, "--project {name} lists that project's folder")?;
+            match volumes.is_empty() {
+                true => writeln!(f),
+                false => writeln!(f, ", and with --volume {}", listed(volumes, "or")),
+            }?;
         }
+        write_lines(f, "not included: ", &self.unread)
     }
 }
 
@@ -243,6 +253,7 @@ impl Render for FetchedFiles {
             self.backup
         )?;
         write_lines(f, "left out: ", &self.skipped)?;
+        write_lines(f, "not included: ", &self.unread)?;
         write_lines(f, "FAILED: ", &self.failed)
     }
 }
@@ -251,6 +262,7 @@ impl Render for Tried {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = match self.result {
             TrialResult::Passed => "has passed",
+            TrialResult::BootedOnly => "has booted only",
             TrialResult::Failed => "has FAILED",
             TrialResult::Skipped => "was skipped",
         };

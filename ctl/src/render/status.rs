@@ -9,7 +9,7 @@ use hearth_client::Text;
 use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
 use hearth_client::ids::{FormatId, ManagerId, TroubleId};
-use hearth_client::status::{ClusterStatus, GuestList, GuestStatus};
+use hearth_client::status::{ClusterStatus, GuestList, GuestStatus, TrialId};
 use hearth_common::plural::counted;
 use hearth_pack::Size;
 
@@ -183,7 +183,11 @@ fn write_backups(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Res
         let Some(last) = &guest.last_backup else {
             continue;
         };
-        let outcome = last.trial.map(|it| format!(" ({it})")).unwrap_or_default();
+        let outcome = match last.trial {
+            Some(TrialId::Passed) if last.trial_partial => " (passed, partial)".into(),
+            Some(TrialId::BootedOnly) => " (booted only)".into(),
+            trial => trial.map(|it| format!(" ({it})")).unwrap_or_default(),
+        };
         let overdue = last.overdue.then(|| "OVERDUE".to_string());
         let failed = last
             .is_failing()

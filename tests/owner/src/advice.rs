@@ -39,9 +39,9 @@ impl Cost {
         let has = |option: &str| advice.options.contains_key(option);
         match advice.action {
             _ if has("help") || has("list") || has("dry-run") => Self::Query,
-            BackupFiles | BackupList | BoardDisks | BoardLog | ComposeLogs | ComposePs | Events
-            | GuestConsole | GuestList | GuestLogs | GuestShow | ImageList | Report
-            | ServiceList | Status | VolumeList | Why => Self::Query,
+            BackupFiles | BackupList | BackupVerify | BoardDisks | BoardLog | ComposeLogs
+            | ComposePs | Events | GuestConsole | GuestList | GuestLogs | GuestShow | ImageList
+            | Report | ServiceList | Status | VolumeList | Why => Self::Query,
             Group if !has("restart") && !has("size") => Self::Query,
             Shutdown if has("cancel") => Self::None,
             BoardUseDisk | Flash | LabList | LabRestart | LabUp | Pack | Serve | ServerInstall

@@ -15,7 +15,7 @@ use cluster_proto::state::types::{
 };
 use cluster_proto::wire::codec::Malformed;
 
-use super::{Pass, old, require, transcode};
+use super::{Pass, backups, old, require, transcode};
 
 /// Ends the name of a successor, and of a guest that a tool had not finished. Configured names have no dot.
 const UNFINISHED_SUFFIX: &str = ".next";
@@ -111,7 +111,7 @@ fn map_guest<const B: usize, const G: usize, const D: usize>(
         replicas: transcode(&outfit.replicas)?,
         keeping: transcode(&additions.keeping)?,
         vacated: additions.vacated,
-        backup: transcode(&options.backup)?,
+        backup: backups::map_record(&options.backup)?,
         ..Guest::new(uid, transcode(&spec.name)?, settings, slot)
     }))
 }

@@ -1,9 +1,10 @@
 //! The backups in a repository, as restic's snapshots and their tags describe them.
 
 mod moved;
+pub(super) mod ownership;
 pub(super) mod renamed;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_client::backup_schedule::REPAIR_ADVICE;
@@ -14,6 +15,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::ownership::{Ownership, PresentGuest, ambiguity, describe_clusters, parse_id};
 use self::renamed::FormerName;
 use super::restic::Restic;
 
@@ -21,6 +23,9 @@ use super::restic::Restic;
 const OWN_TAG: &str = "hearth";
 /// The tag that a snapshot gets last, once every file is accounted for.
 pub const COMPLETE_TAG: &str = "complete";
+/// The keys of the tags that say whose a backup is.
+pub const CLUSTER_ID_TAG: &str = "cluster-id";
+pub const GUEST_ID_TAG: &str = "guest-id";
 
 /// A complete backup of a guest, or of the site's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -40,10 +45,24 @@ pub struct Backup {
     pub frozen: bool,
     /// The name of the cluster that made it.
     pub cluster: String,
+    /// The ID of the cluster that it belongs to, which `from_cluster` takes like a name.
+    #[serde(default)]
+    pub cluster_id: String,
+    /// An ID that all backups of one guest have, also after it was restored. A namesake's have another.
+    #[serde(default)]
+    pub guest_id: String,
+    /// True if it belongs to another cluster, which this one may have replaced. It is not pruned until it is adopted.
+    #[serde(default)]
+    pub inherited: bool,
     /// Where it is.
     pub repository: String,
     /// The ID of restic's snapshot.
     pub id: String,
+    /// False if it is from before 0.4.0, so that the two IDs are derived.
+    #[serde(skip)]
+    pub(super) is_marked: bool,
+    #[serde(skip)]
+    pub(super) ownership: Ownership,
     /// True if Kubernetes had stopped the guest, to move it to another cluster.
     #[serde(skip)]
     pub(super) held: bool,
@@ -94,6 +113,10 @@ impl Backup {
             self.data_bytes
         );
         tags += &format!(",key={:08x}", self.key_tag);
+        tags += &format!(
+            ",{CLUSTER_ID_TAG}={},{GUEST_ID_TAG}={}",
+            self.cluster_id, self.guest_id
+        );
         if let Some(it) = self.keep {
             tags += &format!(
                 ",keep={}-{}-{}-{}",
@@ -192,9 +215,25 @@ impl Snapshot {
             key_tag: u32::from_str_radix(self.value("key")?, 16).ok()?,
             keep: self.value("keep").and_then(parse_retention),
             source: u64::from_str_radix(self.value("source")?, 16).ok()?,
-            former_names: Vec::new(),
+            ..Backup::default()
         };
-        self.values(renamed::TAG).try_fold(backup, Backup::renamed)
+        let backup = self
+            .values(renamed::TAG)
+            .try_fold(backup, Backup::renamed)?;
+        let id = |key| {
+            self.value(key)
+                .filter(|it| parse_id(it).is_some())
+                .map(String::from)
+        };
+        Some(match id(CLUSTER_ID_TAG).zip(id(GUEST_ID_TAG)) {
+            Some((cluster_id, guest_id)) => Backup {
+                cluster_id,
+                guest_id,
+                is_marked: true,
+                ..backup
+            },
+            None => backup.with_derived_ids(),
+        })
     }
 }
 
@@ -221,6 +260,10 @@ pub struct Catalog {
     pub partial: Vec<Backup>,
     /// The complete backups of the other clusters, once one is chosen.
     foreign: Vec<Backup>,
+    /// The cluster's guests by name, if it has been asked.
+    pub present: BTreeMap<String, PresentGuest>,
+    /// The ID of the cluster whose backups are chosen over those of other predecessors.
+    pub preferred: Option<String>,
     /// restic's warnings about the snapshots that it cannot read. Any of them may be the newest backup.
     pub unreadable: Vec<String>,
 }
@@ -245,6 +288,13 @@ impl Catalog {
             (_, warnings) if !warnings.is_empty() => list()?,
             listed => listed,
         };
+        // One that is only out of reach says nothing about the repository, and may still be the newest.
+        if let Some(warning) = warnings.iter().find(|it| !restic.shows_bad_snapshot(it)) {
+            let location = &restic.config.location;
+            return Err(Code::Unreachable.error(format!(
+                "restic cannot read all backups in {location}: {warning}"
+            )));
+        }
         self.unreadable.extend(warnings);
         let snapshots: Option<Vec<Snapshot>> = serde_json::from_slice(&output)
             .map_err(|why| Code::Failed.error(format!("cannot read restic's list: {why}")))?;
@@ -292,18 +342,36 @@ impl Catalog {
         }
     }
 
-    /// Leaves only what that cluster has made.
-    pub fn retain_cluster(&mut self, cluster: &str) {
-        let foreign = self.complete.extract_if(.., |it| it.cluster != cluster);
-        self.foreign.extend(foreign);
-        self.partial.retain(|it| it.cluster == cluster);
+    /// The complete backups, whoever has made them.
+    pub fn all_complete(&self) -> impl Iterator<Item = &Backup> {
+        self.complete.iter().chain(&self.foreign)
     }
 
-    /// The names of the clusters that have backups here.
-    pub fn clusters(&self) -> Vec<String> {
-        Vec::from_iter(BTreeSet::from_iter(
-            self.complete.iter().map(|it| it.cluster.clone()),
-        ))
+    /// The time of the last good backup of the cluster's guest of that name, or 0.
+    pub fn succeeded_at(&self, guest: Option<&str>) -> u32 {
+        guest
+            .and_then(|it| self.present.get(it))
+            .map_or(0, |it| it.succeeded_at)
+    }
+
+    /// True if it is a backup of the guest that has its name now.
+    pub fn is_of_present_guest(&self, backup: &Backup) -> bool {
+        let present = backup.guest.as_ref().and_then(|it| self.present.get(it));
+        present.is_some_and(|it| it.id == backup.guest_id)
+    }
+
+    /// The first number that is free for a backup like `backup`. It is also free among those of the cluster's
+    /// namesakes, so that a number chooses one backup, and they can be adopted.
+    pub fn next_number(&self, backup: &Backup) -> u32 {
+        let rivals = self.all_complete().filter(|it| {
+            (&it.guest, &it.repository) == (&backup.guest, &backup.repository)
+                && (it.is_own() || it.cluster == backup.cluster || it.guest_id == backup.guest_id)
+        });
+        rivals
+            .map(|it| it.number)
+            .max()
+            .unwrap_or(0)
+            .saturating_add(1)
     }
 
     /// The backups of a guest, or with `None` those of the site, oldest first.
@@ -315,7 +383,8 @@ impl Catalog {
     /// True if the backup that `pass` belongs to, or a later one, is complete.
     pub fn is_overtaken(&self, pass: &Backup) -> bool {
         let mut complete = self.of(pass.guest.as_deref());
-        complete.any(|it| it.repository == pass.repository && it.number >= pass.number)
+        complete
+            .any(|it| !it.inherited && it.repository == pass.repository && it.number >= pass.number)
     }
 
     /// The passes that can be continued, because no later backup is complete. The newest comes first.
@@ -332,55 +401,69 @@ impl Catalog {
     /// The size of the largest backup of each guest and site, of all clusters.
     pub fn data_bytes(&self) -> u64 {
         let mut largest = BTreeMap::new();
-        for backup in self.complete.iter().chain(&self.foreign) {
-            let bytes = largest.entry((&backup.cluster, &backup.guest)).or_insert(0);
+        for backup in self.all_complete() {
+            let bytes = largest
+                .entry((&backup.cluster_id, &backup.guest))
+                .or_insert(0);
             *bytes = backup.data_bytes.max(*bytes);
         }
         largest.into_values().fold(0, u64::saturating_add)
     }
 
-    /// The backup that `selection` means.
+    /// The backup that `selection` means. Those of the guest that has the name now come first, and then the cluster's
+    /// own. It does not choose among other clusters.
     pub fn select(&self, guest: Option<&str>, selection: &Selection) -> Result<Backup> {
         let matches = |it: &&Backup| {
             selection.number.is_none_or(|number| it.number == number)
                 && selection.before.is_none_or(|time| it.time < time)
         };
-        // Numbers count within one repository, and a guest may have been given another.
+        let recorded = self
+            .of(guest)
+            .rfind(|it| it.is_recorded_as(self.succeeded_at(guest)));
+        let preferred = recorded
+            .map(|it| &it.cluster_id)
+            .or(self.preferred.as_ref());
+        let rank = |it: &Backup| {
+            (
+                self.is_of_present_guest(it),
+                it.ownership,
+                !it.is_own() && Some(&it.cluster_id) == preferred,
+            )
+        };
+        let best = self.of(guest).filter(matches).map(rank).max();
+        let candidates = || {
+            self.of(guest)
+                .filter(matches)
+                .filter(|it| Some(rank(it)) == best)
+        };
+        let clusters = describe_clusters(candidates().filter(|it| !it.is_own()));
+        if clusters.len() > 1 {
+            return Err(ambiguity(
+                &format!("backups of {}", guest.unwrap_or("the site")),
+                &clusters,
+            ));
+        }
+        // Numbers give the order only within a series: a guest may have been given another repository, and an adopted
+        // backup may have been counted under another cluster's name.
         let mut newest: Vec<&Backup> = Vec::new();
-        for backup in self.of(guest).filter(matches).rev() {
-            if newest.iter().all(|it| it.repository != backup.repository) {
+        for backup in candidates().rev() {
+            if !newest.iter().any(|it| it.is_in_series_of(backup)) {
                 newest.push(backup);
             }
         }
-        let found = newest.into_iter().max_by_key(|it| it.time);
-        found
-            .cloned()
-            .ok_or_else(|| self.no_backup(guest))
-            .map_err(|error| match self.unreadable_warning() {
+        let found = newest.into_iter().max_by_key(|it| (it.time, it.number));
+        found.cloned().ok_or_else(|| {
+            let mut error = self.no_backup(guest);
+            if let Some(elsewhere) =
+                self.elsewhere(|it| it.guest.as_deref() == guest && matches(&it))
+            {
+                error = error.map_message(|why| text!("{why}. {elsewhere}"));
+            }
+            match self.unreadable_warning() {
                 Some(warning) => Code::Damaged.error(text!("{error}: {warning}")),
                 None => error,
-            })
-    }
-
-    /// Like [`Self::select`], but the default is the newest backup of the guest that the cluster has now. That may
-    /// have been restored from an older series than the last. `succeeded_at` is from its record.
-    pub fn select_for(
-        &self,
-        guest: &str,
-        succeeded_at: u32,
-        selection: &Selection,
-    ) -> Result<Backup> {
-        let chosen = self.select(Some(guest), selection)?;
-        let all = || {
-            self.of(Some(guest))
-                .filter(|it| it.repository == chosen.repository)
-        };
-        let recorded = all().rfind(|it| it.is_recorded_as(succeeded_at));
-        let Some(recorded) = recorded.filter(|_| *selection == Selection::default()) else {
-            return Ok(chosen);
-        };
-        let newest = all().rfind(|it| it.series == recorded.series);
-        Ok(newest.unwrap_or(recorded).clone())
+            }
+        })
     }
 
     fn no_backup(&self, guest: Option<&str>) -> Error {
@@ -405,25 +488,61 @@ impl Catalog {
         }
     }
 
+    /// Warnings if `chosen` is another cluster's or another guest's, or hides the backups of an earlier guest or site.
+    pub fn warnings(&self, chosen: &Backup, environment: &Environment) -> Vec<String> {
+        let is_namesakes = chosen.guest.as_ref().filter(|name| {
+            self.present.contains_key(*name)
+                && !self.is_of_present_guest(chosen)
+                && !chosen.inherited
+        });
+        let namesake =
+            is_namesakes.map(|name| format!("{chosen} was made of an earlier guest {name}"));
+        let all = [
+            chosen.origin_warning(),
+            namesake,
+            self.earlier_series(chosen, environment),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
     /// A warning if `chosen` hides the backups of an earlier guest or site of the same name.
     pub fn earlier_series(&self, chosen: &Backup, environment: &Environment) -> Option<String> {
         let all = || {
-            self.of(chosen.guest.as_deref())
-                .filter(|it| it.repository == chosen.repository)
+            let namesakes = self
+                .all_complete()
+                .filter(|it| it.is_own() || it.cluster == chosen.cluster);
+            namesakes
+                .filter(|it| (&it.guest, &it.repository) == (&chosen.guest, &chosen.repository))
         };
-        let earlier = all().rfind(|it| it.series < chosen.series)?;
+        let earlier =
+            all().filter(|it| it.guest_id != chosen.guest_id && it.number < chosen.number);
+        let earlier = earlier.max_by_key(|it| it.number)?;
+        let is_listed = self.complete.contains(earlier);
         Some(match &chosen.guest {
+            Some(name) if !is_listed => format!(
+                "cluster {} has backups of another {name}; --from-cluster {} chooses those",
+                earlier.origin(),
+                earlier.cluster_id
+            ),
             Some(name) => format!(
                 "an earlier guest {name} has backups until {}; --number {} chooses those",
                 environment.clock.format(earlier.time * 1000),
                 earlier.number
             ),
-            // A site's backup comes first in a run, and is made only after a change.
-            None => format!(
-                "an earlier site has backups, which are older. Choose them with --before {} only if they were never \
-                 restored, and the newer ones are of empty guests",
-                all().find(|it| it.number > earlier.number)?.timestamp()
-            ),
+            None => {
+                // A site's backup comes first in a run, and is made only after a change.
+                let next = all()
+                    .filter(|it| it.number > earlier.number)
+                    .min_by_key(|it| it.number)?;
+                let option = match earlier.cluster_id == chosen.cluster_id {
+                    true => format!("--before {}", next.timestamp()),
+                    false => format!("--from-cluster {}", earlier.cluster_id),
+                };
+                format!(
+                    "an earlier site has backups, which are older. Choose them with {option} only if this cluster \
+                     replaces that site, and the newer ones are of empty guests"
+                )
+            }
         })
     }
 }

@@ -16,8 +16,9 @@ impl Backup {
 
 impl Catalog {
     /// Refuses to choose a backup unasked if another cluster has one with a higher move count. That of the guest which
-    /// the cluster has now is always allowed. `succeeded_at` is from its record.
-    pub fn refuse_moved_on(&self, chosen: &Backup, succeeded_at: u32) -> Result<()> {
+    /// the cluster has now is always allowed.
+    pub fn refuse_moved_on(&self, chosen: &Backup) -> Result<()> {
+        let succeeded_at = self.succeeded_at(chosen.guest.as_deref());
         let later = self.foreign.iter();
         let later = later.filter(|it| it.guest == chosen.guest && it.has_more_moves_than(chosen));
         let newest = later.max_by_key(|it| it.moves);
@@ -39,19 +40,17 @@ impl Catalog {
 
     /// Like [`Self::refuse_moved_on`], unless `selection` asks for the backup. Where move counts do not decide, clocks
     /// do: the backup with which a guest has left its cluster is refused if another cluster has a newer one.
-    pub fn refuse_outdated(
-        &self,
-        chosen: &Backup,
-        succeeded_at: u32,
-        selection: &Selection,
-    ) -> Result<()> {
+    pub fn refuse_outdated(&self, chosen: &Backup, selection: &Selection) -> Result<()> {
         if *selection != Selection::default() {
             return Ok(());
         }
-        self.refuse_moved_on(chosen, succeeded_at)?;
-        let has_left = chosen.held && !chosen.is_recorded_as(succeeded_at);
+        self.refuse_moved_on(chosen)?;
+        let has_left =
+            chosen.held && !chosen.is_recorded_as(self.succeeded_at(chosen.guest.as_deref()));
         let later = self.foreign.iter();
-        let later = later.filter(|it| it.guest == chosen.guest && it.time > chosen.time);
+        let later = later.filter(|it| {
+            it.guest == chosen.guest && it.cluster != chosen.cluster && it.time > chosen.time
+        });
         // Some may be of other replicas, so only a person can choose.
         let clusters = Vec::from_iter(BTreeSet::from_iter(later.map(|it| it.cluster.clone())));
         if !has_left || clusters.is_empty() {
@@ -71,7 +70,7 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::Snapshot;
+    use crate::catalog::{PresentGuest, Snapshot};
 
     fn backup(cluster: &str, moves: u32, time: u64, held: bool) -> Backup {
         Backup {
@@ -89,9 +88,17 @@ mod tests {
     fn refusal(chosen: &Backup, foreign: &[Backup], succeeded_at: u32) -> Option<String> {
         let catalog = Catalog {
             foreign: foreign.to_vec(),
+            present: [(
+                "db".into(),
+                PresentGuest {
+                    succeeded_at,
+                    ..PresentGuest::default()
+                },
+            )]
+            .into(),
             ..Catalog::default()
         };
-        let result = catalog.refuse_outdated(chosen, succeeded_at, &Selection::default());
+        let result = catalog.refuse_outdated(chosen, &Selection::default());
         result.err().map(|it| it.to_string())
     }
 
@@ -128,7 +135,7 @@ mod tests {
             number: Some(1),
             before: None,
         };
-        catalog.refuse_outdated(&chosen, 0, &selection).unwrap();
+        catalog.refuse_outdated(&chosen, &selection).unwrap();
     }
 
     #[test]

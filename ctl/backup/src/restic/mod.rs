@@ -9,7 +9,7 @@ mod process;
 mod runs;
 pub mod ssh;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::{self, Path, PathBuf};
 use std::process::{ChildStdout, Command, ExitStatus, Stdio};
@@ -26,7 +26,7 @@ use hearth_common::private;
 use hearth_common::shell::quoted;
 use hearth_pack::backup::RepositoryConfig;
 
-use self::errors::{diagnose, summarize, unwrap_fatal_error};
+use self::errors::{Place, diagnose, has_ended_early, summarize, unwrap_fatal_error};
 use self::locks::LockWatch;
 use self::process::{MAX_POLL_INTERVAL, Wait, cannot_run};
 
@@ -61,6 +61,8 @@ const IGNORED_VARIABLES: [&str; 7] = [
 const NO_FUSE_VARIABLE: &str = "HEARTH_NO_FUSE";
 /// restic abbreviates an ID to no fewer digits, and names a mounted snapshot's folder with so many.
 pub const SHORT_ID_DIGITS: usize = 8;
+/// The snapshots, packs or trees that one command line names.
+pub const ID_BATCH: usize = 500;
 /// restic's exit code for a snapshot that lacks some of its files.
 const PARTIAL_EXIT_CODE: i32 = 3;
 
@@ -98,7 +100,8 @@ impl Restic {
             }
         }
         let password = &config.password_file;
-        let has_password = fs::read(password).map(|it| !it.trim_ascii().is_empty());
+        let has_password =
+            hearth_common::source::read_bytes(password).map(|it| !it.trim_ascii().is_empty());
         if !has_password.as_ref().is_ok_and(|it| *it) {
             let why = has_password.map_or_else(|it| it.to_string(), |_| "it is empty".into());
             return Err(Code::File.error(text!(
@@ -176,6 +179,11 @@ impl Restic {
         )
     }
 
+    /// True if a warning about a snapshot is due to its file, and not to the way there.
+    pub fn shows_bad_snapshot(&self, warning: &str) -> bool {
+        errors::shows_damage(warning) || self.folder().is_some_and(|it| it.join("config").exists())
+    }
+
     /// Notes that the repository may be damaged.
     pub fn doubt(&self) {
         self.is_in_doubt.store(true, Ordering::Relaxed);
@@ -202,6 +210,18 @@ impl Restic {
     /// repository's lock.
     pub fn run(&self, arguments: &[&str]) -> Result<Vec<u8>> {
         self.run_in(None, arguments).output
+    }
+
+    /// The first 64 bits of the repository's ID, which are never zero.
+    pub fn repository_id(&self) -> Result<u64> {
+        let config: serde_json::Value =
+            serde_json::from_slice(&self.run(&["cat", "config", "--no-lock"])?).unwrap_or_default();
+        let id = config["id"]
+            .as_str()
+            .filter(|it| is_id(it))
+            .and_then(|it| u64::from_str_radix(&it[..16], 16).ok());
+        id.map(|it| it.max(1))
+            .ok_or_else(|| Code::Failed.error("restic does not say which ID the repository has"))
     }
 
     /// The IDs of the repository's files of one kind, such as `packs`.
@@ -266,7 +286,7 @@ impl Restic {
                 .take(MAX_OUTPUT_BYTES)
                 .read_to_end(&mut bytes)
                 .map_err(temporary_file)?;
-            if status.success() {
+            if status.success() && !has_ended_early(&errors) {
                 return Ok(bytes);
             }
             partial_output = (status.code() == Some(PARTIAL_EXIT_CODE)).then_some(bytes);
@@ -295,7 +315,11 @@ impl Restic {
     /// Waits for a command's end.
     pub fn finish(&self, mut running: Running) -> Result<()> {
         match running.wait(&mut |it| self.sleep(it))? {
-            status if status.success() => Ok(()),
+            status
+                if status.success() && !has_ended_early(&self.read_errors(&mut running.errors)) =>
+            {
+                Ok(())
+            }
             status => Err(self.failure(&mut running.errors, status)),
         }
     }
@@ -355,7 +379,7 @@ impl Restic {
         {
             return error;
         }
-        let (code, advice) = diagnose(&text);
+        let (code, advice) = diagnose(&text, self.folder().map_or(Place::Remote, Place::Folder));
         let advice = match code {
             Code::Damaged => text!("{advice}. {REPAIR_ADVICE}"),
             _ => advice,

@@ -21,8 +21,8 @@ impl Arrival {
     /// Checks the backup that `request` names, which must be restic's snapshot `id`.
     pub fn prepare(client: &mut Client, request: &RestoreRequest, id: &str) -> Result<Self> {
         let (name, cluster) = (&request.guest, request.from_cluster.as_deref());
-        let store = Store::of(client).made_by(cluster);
-        let found = store.find_for(client, name, 0, &request.backup);
+        let store = Store::of(client)?.made_by(cluster);
+        let found = store.find_for(client, name, &request.backup);
         let (stored, _) = found.map_err(|error| {
             error.map_message(|why| text!("{why}. Both sites need the same [backup] repository"))
         })?;
@@ -36,6 +36,7 @@ impl Arrival {
         let mut blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
         blueprint.manager = Manager::Kubernetes;
         blueprint.guest.starts = false;
+        blueprint.services.clear();
         // What has the same name here is not the volume that it shared at the other site.
         for volume in &mut blueprint.volumes {
             volume.stored.shared = false;
@@ -43,6 +44,7 @@ impl Arrival {
         let mut leftovers = Leftovers::find(&blueprint, capacity);
         leftovers.add_identical(client, &stored, &blueprint, capacity)?;
         let guest = NewGuest::check(client, blueprint, None, capacity)?;
+        leftovers.keep_for(&guest);
         Ok(Self(GuestRestore {
             leftovers,
             how: How::Anew(Box::new(guest)),

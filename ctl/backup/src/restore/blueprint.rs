@@ -2,10 +2,12 @@
 
 use std::net::Ipv4Addr;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Uid, VolumeId};
 use cluster_proto::manifest::{Backing, BoardNumber, Guest, Image, NicRules, Priority};
+use cluster_proto::service::volume_stream::content_id;
 use cluster_proto::state::types::{
-    GuestPolicy, Manager, NewGuest, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
+    Backends, GuestPolicy, Manager, NewGuest, Protection, VolumeKind, VolumeOptionList,
+    VolumeOptions,
 };
 use hearth_client::toolkit::creation::{
     GuestEntry, assume_image, detach, new_identity, random_mac, rehearse_guest, replace_addresses,
@@ -17,6 +19,7 @@ use hearth_pack::FullClusterState;
 use storage::VolumeName;
 
 use super::difference::Difference;
+use super::services::served_by;
 use crate::contents::StoredVolume;
 use crate::site::images_of;
 use crate::stored::{Stored, VolumeSource};
@@ -32,6 +35,8 @@ pub struct Blueprint {
     pub manager: Manager,
     /// The names of the guests that it starts after.
     pub after: Vec<String>,
+    /// The names of the cluster's services that it has been a back end of.
+    pub services: Vec<String>,
     /// Where the configuration has had to be changed, a sentence each.
     pub changes: Vec<Text>,
     /// The board that a configuration is likely to name for its local volumes.
@@ -55,6 +60,24 @@ pub struct PlannedVolume {
     pub template: Option<String>,
     /// Set if only this is fetched, into a clone of the original's snapshot.
     pub difference: Option<Difference>,
+    /// The cluster that it is restored in.
+    cluster: Option<Uid>,
+}
+
+impl PlannedVolume {
+    /// The ID that its datasets have until the guest is created. A foreign one with this ID holds the backup's
+    /// contents, so a repeated restore need not fetch it again. To a later cluster, one that was adopted and used is
+    /// foreign too.
+    pub fn arrival_id(&self) -> VolumeId {
+        let cluster = self.cluster.unwrap_or_default().0.to_le_bytes();
+        let identity = [
+            &self.stored.digest()[..],
+            &cluster,
+            self.name.as_str().as_bytes(),
+        ]
+        .concat();
+        VolumeId::from_random(content_id(&hearth_pack::digest(&identity).0))
+    }
 }
 
 impl Blueprint {
@@ -104,6 +127,7 @@ impl Blueprint {
                     stored,
                     source,
                     difference: None,
+                    cluster: view.state.cluster_id,
                     template: template.map(String::from),
                 });
             }
@@ -114,7 +138,15 @@ impl Blueprint {
         };
         let after = site.after[position].iter();
         let after = after.filter_map(|it| Some(site.guests.get(it.at())?.name.to_string()));
+        let services = served_by(site.services.iter(), GuestId(position as u16));
+        let takes_guests = |name: &String| {
+            let mut present = view.state.services().map(|it| &it.1.spec);
+            present.any(|it| {
+                it.name == name.as_str() && matches!(it.backends, Backends::Guests { .. })
+            })
+        };
         Ok(Self {
+            services: services.filter(takes_guests).collect(),
             described_home: guest.board.map(|it| BoardId(it.0)),
             guest,
             volumes,
@@ -186,10 +218,25 @@ impl Blueprint {
         let old: Vec<_> = self.volumes.iter().map(|it| it.name.clone()).collect();
         detach(&mut self.guest, name, &old, &volumes)?;
         self.described_home = None;
+        self.services.clear();
         for (volume, name) in self.volumes.iter_mut().zip(volumes) {
             (volume.name, volume.stored.shared) = (name, false);
         }
         Ok(())
+    }
+
+    /// Lets its volumes take only the space of their data. Returns false if they do so already.
+    pub fn make_thin(&mut self) -> bool {
+        let reserved = Vec::from_iter(self.volumes.iter_mut().filter(|it| !it.is_thin));
+        let names = Vec::from_iter(reserved.iter().map(|it| it.name.to_string()));
+        reserved.into_iter().for_each(|it| it.is_thin = true);
+        self.changes.extend(names.iter().map(|name| {
+            text!(
+                "volume {name} becomes thin, since the pools cannot reserve its whole size. If it is in cluster.toml, \
+                 set `thin = true` there"
+            )
+        }));
+        !names.is_empty()
     }
 
     /// Lowers the number of copies. A single one cannot be protected.
@@ -272,7 +319,7 @@ fn is_shared_now(guest: &Guest, volume: &str, view: &ClusterView) -> bool {
     disks.all(|it| it.read_only) && users.any(|it| view.guest_name(it.guest) != guest.name.as_str())
 }
 
-fn volume_of(backing: &Backing) -> Option<&str> {
+pub fn volume_of(backing: &Backing) -> Option<&str> {
     match backing {
         Backing::Local { volume } | Backing::Replicated { volume, .. } => Some(volume.as_str()),
         Backing::Ephemeral { .. } => None,

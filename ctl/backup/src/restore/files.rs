@@ -67,7 +67,7 @@ impl Store {
     /// # Errors
     /// There is no such backup or volume, a file exists or cannot be written, or the backup is damaged.
     pub fn restore_to_files(&self, request: &RestoreToFilesRequest) -> Result<WrittenFiles> {
-        let (stored, warning) = self.find(&request.guest, 0, &request.backup)?;
+        let (stored, warning) = self.find(&request.guest, &request.backup)?;
         self.environment.notes(warning);
         let format = request.format.unwrap_or(match request.to.extension() {
             Some(extension) if extension == "qcow2" => FileFormat::Qcow2,

@@ -3,7 +3,6 @@
 //! The guest keeps running until all has arrived on one board. That copy is then declared the one that counts, and the
 //! others are resynced from it.
 
-use cluster_proto::state::types::Wanted;
 use hearth_client::executor::refusal;
 use hearth_client::toolkit::snapshots::GuestVolumes;
 use hearth_client::{Client, Code, Loss, LossKind, Result, Text, VolumeSize, lock};
@@ -12,7 +11,8 @@ use storage::VolumeName;
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::patching::Patching;
 use super::placement::Capacity;
-use super::{resume, stop};
+use super::services::rejoin;
+use super::{is_meant_to_run, resume, stop_for_restore};
 use crate::stored::Stored;
 
 /// A restore in place that has passed all checks.
@@ -25,6 +25,8 @@ pub struct InPlace {
     keep_as: VolumeName,
     /// What the plan says of the volumes that are not restored.
     remarks: Vec<Text>,
+    /// The services that it has yet to return to, if an interrupted restore has created it.
+    services: Vec<String>,
 }
 
 impl InPlace {
@@ -75,7 +77,6 @@ impl InPlace {
         }
         let (board, keep_as) = (current.primary, guest.unused_name("before-restore"));
         guest.check_forceable(current)?;
-        guest.check_new_snapshot(board, &keep_as)?;
         let mut sizes = Vec::new();
         for &volume in &own {
             let present = guest
@@ -89,6 +90,7 @@ impl InPlace {
         }
         let sources = own.iter().map(|it| it.source.clone()).collect();
         let patching = Patching::check(client, stored, (&guest, board), sources, capacity)?;
+        guest.check_new_snapshot(board, &keep_as)?;
         let mut remarks = vec![patching.step()];
         remarks.extend(shared.iter().map(|it| it.shared_text()));
         remarks.extend(has_newer_image.then(|| {
@@ -97,7 +99,12 @@ impl InPlace {
                 guest.name
             )
         }));
+        let services = match state.backup_record(guest.guest).awaits_start {
+            true => blueprint.services.clone(),
+            false => Vec::new(),
+        };
         Ok(Some(Self {
+            services,
             guest,
             sizes,
             patching,
@@ -110,12 +117,12 @@ impl InPlace {
         &self.guest.name
     }
 
-    pub fn steps(&self, backup: &str) -> Vec<Text> {
+    pub fn steps(&self, backup: &str, may_start: bool) -> Vec<Text> {
         let name = self.name();
-        let then = if self.starts() {
-            "boots again"
-        } else {
-            "stays stopped"
+        let then = match (self.starts(), may_start) {
+            (true, true) => "boots again",
+            (true, false) => "is left stopped",
+            (false, _) => "stays stopped",
         };
         let step = text!("{name} returns to {backup}, keeps its configuration, and {then}");
         [&[step], &self.remarks[..]].concat()
@@ -123,8 +130,7 @@ impl InPlace {
 
     /// True if the guest is meant to run.
     pub fn starts(&self) -> bool {
-        let guest = self.guest.view.state.guest(self.guest.guest);
-        guest.is_some_and(|it| it.wanted == Wanted::Running)
+        is_meant_to_run(&self.guest.view, self.guest.guest)
     }
 
     pub fn losses(&self) -> Vec<Loss> {
@@ -143,15 +149,14 @@ impl InPlace {
     pub fn run(&self, client: &mut Client) -> Result<Vec<String>> {
         let (name, patching) = (self.name(), &self.patching);
         let arrived = patching.send(client, name)?;
-        if self.starts() {
-            client.step(format!("stopping {name}"));
-        }
-        let restored = stop(client, name).and_then(|()| {
+        let restored = stop_for_restore(client, name).and_then(|()| {
             client.uncancellable(|client| patching.roll_back(client, name, arrived, &self.keep_as))
         });
         if restored.is_err() && self.starts() {
             resume(client, name);
         }
-        restored.map(|()| vec![format!("snapshot {}", self.keep_as)])
+        restored?;
+        rejoin(client, name, &self.services);
+        Ok(vec![format!("snapshot {}", self.keep_as)])
     }
 }

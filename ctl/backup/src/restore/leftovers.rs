@@ -1,6 +1,6 @@
 //! The volumes of a restore that was killed. They hold only what the repository has too.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, VolumeId};
 use hearth_client::toolkit::transfers::to_temporary;
 use hearth_client::toolkit::volumes::{VolumeCopy, expected_boards, remove_when_released};
 use hearth_client::volumes::VolumeInfo;
@@ -8,6 +8,7 @@ use hearth_client::{Client, Loss, Result};
 use storage::VolumeName;
 
 use super::blueprint::{Blueprint, PlannedVolume};
+use super::new_guest::NewGuest;
 use super::placement::Capacity;
 use super::transfer::first_staging_name;
 use crate::stored::Stored;
@@ -17,7 +18,14 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// The volumes that a restore removes before it begins.
 #[derive(Default)]
-pub struct Leftovers(Vec<(BoardId, VolumeName, Loss)>);
+pub struct Leftovers(Vec<Leftover>);
+
+struct Leftover {
+    board: BoardId,
+    name: VolumeName,
+    id: VolumeId,
+    loss: Loss,
+}
 
 impl Leftovers {
     /// Finds those of a guest's volumes, and adds their space to `capacity`.
@@ -37,7 +45,7 @@ impl Leftovers {
                 };
                 for volume in disk.volumes.extract_if(.., is_it) {
                     disk.free_bytes += volume.occupied_bytes();
-                    found.push((*board, name.clone(), loss(&volume, name, &disk.board)));
+                    found.push(Leftover::new(&volume, name, (*board, &disk.board)));
                 }
             }
         }
@@ -62,6 +70,7 @@ impl Leftovers {
                     (it.name.as_str(), it.bytes) == (name.as_str(), planned.stored.bytes)
                         && !it.used
                         && it.snapshots.is_empty()
+                        && !planned.has_arrived_as(it)
                 };
                 if let Some(at) = disk.volumes.iter().position(is_candidate)
                     && is_identical(client, stored, planned, *board)?
@@ -69,28 +78,43 @@ impl Leftovers {
                     let volume = disk.volumes.remove(at);
                     disk.free_bytes += volume.occupied_bytes();
                     self.0
-                        .push((*board, name.clone(), loss(&volume, name, &disk.board)));
+                        .push(Leftover::new(&volume, name, (*board, &disk.board)));
                 }
             }
         }
         Ok(())
     }
 
+    /// Spares those that a new guest can take as they are.
+    pub fn keep_for(&mut self, guest: &NewGuest) {
+        self.0
+            .retain(|it| !guest.takes_over(it.board, &it.name, it.id));
+    }
+
     pub fn losses(&self) -> Vec<Loss> {
-        self.0.iter().map(|it| it.2.clone()).collect()
+        self.0.iter().map(|it| it.loss.clone()).collect()
     }
 
     pub fn remove(&self, client: &mut Client) -> Result<()> {
         let view = client.view()?;
         let mut all = self.0.iter();
-        all.try_for_each(|(board, name, _)| remove_when_released(client, &view, name, *board))
+        all.try_for_each(|it| remove_when_released(client, &view, &it.name, it.board))
     }
 }
 
-fn loss(volume: &VolumeInfo, name: &VolumeName, board: &str) -> Loss {
-    Loss {
-        text: text!("volume {name} of {board}, which an interrupted restore has left, is removed"),
-        ..volume.loss(name, board)
+impl Leftover {
+    fn new(volume: &VolumeInfo, name: &VolumeName, (board, board_name): (BoardId, &str)) -> Self {
+        Self {
+            board,
+            name: name.clone(),
+            id: volume.id,
+            loss: Loss {
+                text: text!(
+                    "volume {name} of {board_name}, which an interrupted restore has left, is removed"
+                ),
+                ..volume.loss(name, board_name)
+            },
+        }
     }
 }
 
@@ -105,14 +129,15 @@ fn is_identical(
     let Ok(mut present) = to_temporary(client, &volume.name, VolumeCopy { board, bytes }) else {
         return Ok(false);
     };
-    let mut backup = stored.disk_image(&volume.stored)?;
-    let (mut ours, mut theirs) = (vec![0; PIECE_BYTES], vec![0; PIECE_BYTES]);
-    for offset in (0..bytes).step_by(PIECE_BYTES) {
-        present.read_at(&mut ours, offset)?;
-        backup.read_at(&mut theirs, offset)?;
-        if ours != theirs {
-            return Ok(false);
+    stored.source(&volume.stored).with_image(false, |backup| {
+        let (mut ours, mut theirs) = (vec![0; PIECE_BYTES], vec![0; PIECE_BYTES]);
+        for offset in (0..bytes).step_by(PIECE_BYTES) {
+            present.read_at(&mut ours, offset)?;
+            backup.read_at(&mut theirs, offset)?;
+            if ours != theirs {
+                return Ok(false);
+            }
         }
-    }
-    Ok(true)
+        Ok(true)
+    })
 }

@@ -2,9 +2,10 @@
 //!
 //! `in_place` replaces only the volumes' contents, by `patching` in their `difference`. Where that is not possible, or
 //! under another name, `new_guest` creates the guest from a `blueprint`, on the boards that `placement` chooses, and
-//! `sharing` finds what its volumes can be clones of. It sends the volumes by a `transfer`. `site` does either for
-//! every guest, after its `templates`, and `files` needs no cluster. `leftovers` removes what a restore that was killed
-//! has left. `arrival` is for a guest that Kubernetes moves between clusters.
+//! `sharing` finds what its volumes can be clones of. It sends the volumes by a `transfer`, and returns the guest to
+//! its `services`. `site` does either for every guest, after its `templates`, and `files` needs no cluster. `leftovers`
+//! removes what a killed restore has left and cannot use.
+//! `arrival` is for a guest that Kubernetes moves between clusters.
 
 mod arrival;
 pub(super) mod blueprint;
@@ -15,6 +16,7 @@ mod leftovers;
 pub(super) mod new_guest;
 mod patching;
 pub(super) mod placement;
+mod services;
 mod sharing;
 mod site;
 mod templates;
@@ -23,9 +25,10 @@ pub(super) mod transfer;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
+use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::backup_lock::{Contender, exclude_others_as};
-use hearth_client::backup_schedule::is_backed_up;
+use hearth_client::backup_schedule::{is_backed_up, location_digest};
 use hearth_client::clone::stays_stopped;
 use hearth_client::executor::{self, Effects, Executable, Request};
 use hearth_client::guests::lifecycle::{RUN_TIMEOUT, wait_running};
@@ -33,10 +36,11 @@ use hearth_client::key_guard::Use;
 use hearth_client::submit::submit;
 use hearth_client::toolkit::guests::stop_guest;
 use hearth_client::volumes::volume_name;
-use hearth_client::{Client, Code, Loss, Planned, Result, Text, Waited};
+use hearth_client::{Client, ClusterView, Code, Loss, Planned, Result, Text, Waited};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::ownership::parse_id;
 use super::catalog::{Selection, record_time};
 use super::record;
 use super::store::Store;
@@ -61,7 +65,7 @@ pub struct RestoreRequest {
     /// Which backup.
     #[serde(default)]
     pub backup: Selection,
-    /// The cluster that made the backup, if that had another name.
+    /// The name or ID of the cluster that made the backup, if that was another.
     pub from_cluster: Option<String>,
     /// Makes it a new guest of this name, with addresses of its own.
     pub name: Option<String>,
@@ -140,19 +144,18 @@ impl Executable for RestoreRequest {
 struct OpenedBackup {
     request: RestoreRequest,
     stored: Rc<Stored>,
-    warning: Option<String>,
+    warnings: Vec<String>,
 }
 
 impl OpenedBackup {
     /// This is no part of the check, since it may record damage.
     fn open(client: &mut Client, request: &RestoreRequest) -> Result<Self> {
-        let store = Store::of(client).made_by(request.from_cluster.as_deref());
-        let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
-        let found = store.find_for(client, &request.guest, succeeded_at, &request.backup);
-        found.map(|(stored, warning)| Self {
+        let store = Store::of(client)?.made_by(request.from_cluster.as_deref());
+        let (stored, warnings) = store.find_for(client, &request.guest, &request.backup)?;
+        Ok(Self {
             request: request.clone(),
             stored: stored.into(),
-            warning,
+            warnings,
         })
     }
 }
@@ -184,7 +187,7 @@ impl Request<Scope> for OpenedBackup {
                 }
             }
         };
-        let mut steps = restore.steps();
+        let mut steps = restore.steps(self.request.may_start());
         if let Some(name) = self
             .request
             .name
@@ -200,7 +203,7 @@ impl Request<Scope> for OpenedBackup {
         let effects = Effects::steps(
             steps
                 .into_iter()
-                .chain(self.warning.as_ref().map(Text::from)),
+                .chain(self.warnings.iter().map(Text::from)),
         );
         Ok((effects.losing_in(&view, restore.losses()), restore))
     }
@@ -253,11 +256,15 @@ impl GuestRestore {
                 blueprint.name()
             )));
         }
-        let leftovers = Leftovers::find(&blueprint, capacity);
+        let mut leftovers = Leftovers::find(&blueprint, capacity);
         let in_place = present.map(|_| InPlace::check(client, &stored, &blueprint, capacity));
         let how = match in_place.transpose()?.flatten() {
             Some(in_place) => How::InPlace(Box::new(in_place)),
-            None => How::Anew(NewGuest::check(client, blueprint, present, capacity)?.into()),
+            None => {
+                let guest = NewGuest::check(client, blueprint, present, capacity)?;
+                leftovers.keep_for(&guest);
+                How::Anew(guest.into())
+            }
         };
         Ok(Self {
             stored,
@@ -266,10 +273,10 @@ impl GuestRestore {
         })
     }
 
-    fn steps(&self) -> Vec<Text> {
+    fn steps(&self, may_start: bool) -> Vec<Text> {
         let backup = self.stored.describe();
         match &self.how {
-            How::InPlace(it) => it.steps(&backup),
+            How::InPlace(it) => it.steps(&backup, may_start),
             How::Anew(it) | How::Beside(it) => it.steps(&backup),
         }
     }
@@ -287,22 +294,33 @@ impl GuestRestore {
         let backup = &self.stored.backup;
         client.step(format!("restoring {}", self.stored.describe()));
         self.leftovers.remove(client)?;
-        let (name, kept, starts) = match &self.how {
-            How::InPlace(it) => (it.name(), it.run(client), it.starts()),
-            How::Anew(it) => (it.name(), it.run(client, &self.stored), it.starts()),
-            How::Beside(it) => (it.name(), it.run(client, &self.stored), true),
+        let (name, starts) = match &self.how {
+            How::InPlace(it) => (it.name(), it.starts()),
+            How::Anew(it) => (it.name(), it.starts()),
+            How::Beside(it) => (it.name(), true),
+        };
+        let pending = starts && may_start;
+        // From then on it is the guest of this series, also to its next backup.
+        let record = |client: &mut Client| {
+            record::update(client, name, |record| {
+                record.awaits_start = pending;
+                if !self.stored.is_continued_by(record.succeeded_at) {
+                    record.forget_backups();
+                    record.succeeded_at = record_time(backup.time);
+                    record.guest_id = parse_id(&backup.guest_id);
+                    record.location = location_digest(&backup.repository);
+                }
+            })
+        };
+        let kept = match &self.how {
+            How::InPlace(it) => it
+                .run(client)
+                .and_then(|kept| record(client).map(|()| kept)),
+            How::Anew(it) => it.run(client, &self.stored, &record),
+            How::Beside(it) => it.run(client, &self.stored, &|_| Ok(())),
         };
         self.stored.record_seen_damage(client);
         let kept = kept?;
-        if !matches!(self.how, How::Beside(_)) {
-            // From now on it is the guest of this series, also to its next backup.
-            record::update(client, name, |record| {
-                if !self.stored.is_continued_by(record.succeeded_at) {
-                    record.succeeded_at = record_time(backup.time);
-                }
-            })?;
-        }
-        let pending = starts && may_start;
         if pending {
             want(client, name, Wanted::Running)?;
         }
@@ -335,6 +353,23 @@ pub(super) fn want(client: &mut Client, name: &str, wanted: Wanted) -> Result<()
         let guest = client.view()?.guest_named(name)?;
         submit(client, Operation::Want { guest, wanted }).map(drop)
     })
+}
+
+/// True if a guest is meant to run, or was until a restore stopped it.
+fn is_meant_to_run(view: &ClusterView, guest: GuestId) -> bool {
+    view.state
+        .guest(guest)
+        .is_some_and(|it| it.wanted == Wanted::Running || it.backup.awaits_start)
+}
+
+/// Stops a guest for a restore. The cluster remembers if it ran, for the case that the restore is repeated.
+fn stop_for_restore(client: &mut Client, name: &str) -> Result<()> {
+    let view = client.view()?;
+    if is_meant_to_run(&view, view.guest_named(name)?) {
+        client.step(format!("stopping {name}"));
+        record::update(client, name, |it| it.awaits_start = true)?;
+    }
+    stop(client, name)
 }
 
 /// Stops a guest, and waits for that.

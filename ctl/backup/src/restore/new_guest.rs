@@ -1,13 +1,14 @@
 //! Creates a guest from a backup. Its volumes are complete before it exists, and no volume is overwritten.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet, VolumeId};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::service::jobs::Origin;
-use cluster_proto::state::types::{Backends, Manager, Operation, Phase, Wanted};
+use cluster_proto::state::types::{Manager, Operation, Phase};
 use hearth_client::executor::refusal;
 use hearth_client::submit::{rehearse, submit};
 use hearth_client::toolkit::creation::{
-    Recipient, check_addresses, check_new_name, create_guest, upload_images,
+    Recipient, check_addresses, check_new_name, create_guest, fixed_addresses, refuse_if_in_use,
+    upload_images,
 };
 use hearth_client::toolkit::guests::record_timeouts;
 use hearth_client::toolkit::volumes::{
@@ -16,12 +17,14 @@ use hearth_client::toolkit::volumes::{
 use hearth_client::words::listed;
 use hearth_client::{Client, ClusterView, Code, Loss, LossKind, Result, Text, lock};
 use hearth_pack::AddressMap;
+use storage::VolumeName;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::placement::Capacity;
+use super::services::{rejoin, served_by};
 use super::sharing::Base;
 use super::transfer::{Displaced, Imported, Transfer};
-use super::{resume, stop};
+use super::{is_meant_to_run, resume, stop_for_restore};
 use crate::scratch::Scratch;
 use crate::stored::Stored;
 
@@ -52,7 +55,7 @@ pub fn upload(client: &mut Client, stored: &Stored, name: &str) -> Result<()> {
 impl NewGuest {
     /// Checks a guest against `capacity`, and takes its share from that.
     pub fn check(
-        client: &Client,
+        client: &mut Client,
         mut blueprint: Blueprint,
         replaces: Option<GuestId>,
         capacity: &mut Capacity,
@@ -60,6 +63,9 @@ impl NewGuest {
         let view = capacity.view.clone();
         if let Some(guest) = replaces {
             blueprint.manager = view.state.manager(guest);
+            // The services may have changed since the backup.
+            blueprint.services =
+                served_by(view.state.services().map(|it| &it.1.spec), guest).collect();
             let described = view.state.definition(guest).described_home;
             blueprint.described_home = described.or(pinned_by_volume(&view.state, guest));
             let state = &mut capacity.view.state;
@@ -73,7 +79,27 @@ impl NewGuest {
         let taken = AddressMap::of(&client.outline.boards, state);
         check_addresses(&taken, &blueprint.guest)
             .map_err(|why| refusal(Code::AlreadyExists, why))?;
-        let boards = capacity.fit(|it| it.choose(&mut blueprint))?;
+        refuse_if_in_use(
+            client,
+            &view,
+            fixed_addresses(&blueprint.guest),
+            replaces.into_iter().collect(),
+        )?;
+        capacity.release_begun(&blueprint.volumes);
+        if capacity.is_thin {
+            blueprint.make_thin();
+        }
+        let boards = match capacity.fit(|it| it.choose(&mut blueprint)) {
+            // A trial decides that by itself.
+            Err(error)
+                if error.code == Code::NoSpace
+                    && blueprint.manager != Manager::Trial
+                    && blueprint.make_thin() =>
+            {
+                capacity.choose(&mut blueprint)
+            }
+            chosen => chosen,
+        }?;
         blueprint.set_boards(&boards);
         let transfers = transfers(&blueprint, &boards, capacity)?;
         for volume in &mut blueprint.volumes {
@@ -121,6 +147,14 @@ impl NewGuest {
         self.blueprint.name()
     }
 
+    /// True if it takes over a dataset of this name and ID that an interrupted restore has left on `board`.
+    pub fn takes_over(&self, board: BoardId, name: &VolumeName, id: VolumeId) -> bool {
+        let mut transfers = self.transfers.iter();
+        transfers.any(|it| {
+            it.boards.contains(&board) && it.name() == name && it.volume.arrival_id() == id
+        })
+    }
+
     pub fn volumes(&self) -> &[PlannedVolume] {
         &self.blueprint.volumes
     }
@@ -131,8 +165,8 @@ impl NewGuest {
     }
 
     fn replaces_running(&self) -> bool {
-        let present = self.replaces.and_then(|it| self.view.state.guest(it));
-        present.is_some_and(|it| it.wanted == Wanted::Running)
+        self.replaces
+            .is_some_and(|it| is_meant_to_run(&self.view, it))
     }
 
     pub fn steps(&self, backup: &str) -> Vec<Text> {
@@ -154,6 +188,8 @@ impl NewGuest {
             }
             steps.push(step);
         }
+        let services = self.blueprint.services.iter();
+        steps.extend(services.map(|it| text!("{} returns to service {it}", self.name())));
         steps.extend(self.blueprint.changes.clone());
         steps
     }
@@ -174,50 +210,67 @@ impl NewGuest {
         )
     }
 
-    /// Creates the guest, which is stopped. Returns the volumes that were moved aside.
-    pub fn run(&self, client: &mut Client, stored: &Stored) -> Result<Vec<String>> {
+    /// Creates the guest, which is stopped. `record` is called as soon as it exists. Returns the volumes that were
+    /// moved aside.
+    pub fn run(
+        &self,
+        client: &mut Client,
+        stored: &Stored,
+        record: &dyn Fn(&mut Client) -> Result<()>,
+    ) -> Result<Vec<String>> {
         let mut imported = Imported::default();
         // A guest that waits for its volumes would start as soon as they are there.
         let stopped = match self.replaces.filter(|it| is_to_run(&self.view, *it)) {
-            Some(_) => stop(client, self.name()),
+            Some(_) => stop_for_restore(client, self.name()),
             None => Ok(()),
         };
         let prepared = stopped
-            .and_then(|()| self.import_all(client, stored, &mut imported))
+            .and_then(|()| self.import_all(client, &mut imported))
             .and_then(|()| upload(client, stored, self.name()));
         if let Err(error) = prepared {
-            imported.remove(client, &self.view);
+            let error = imported.keep_or_remove(client, &self.view, error);
             if self.replaces_running() {
                 resume(client, self.name());
             }
             return Err(error);
         }
         client
-            .uncancellable(|client| self.install(client))
+            .uncancellable(|client| self.install(client, record))
             .map_err(|error| {
                 error.map_message(|why| text!("{why}. No volume was lost; repeat the restore"))
             })
     }
 
     /// Creates the volumes under their final or staging names.
-    pub fn import_all(
-        &self,
-        client: &mut Client,
-        stored: &Stored,
-        imported: &mut Imported,
-    ) -> Result<()> {
+    pub fn import_all(&self, client: &mut Client, imported: &mut Imported) -> Result<()> {
         let mut transfers = self.transfers.iter();
-        transfers.try_for_each(|it| imported.import(client, stored, it))
+        transfers.try_for_each(|it| imported.import(client, it))
     }
 
-    /// Adds the guest to the cluster state, where its images must be.
-    pub fn create(&self, client: &mut Client) -> Result<GuestId> {
+    /// Adds the guest to the cluster state, where its images must be, and then calls `record`.
+    pub fn create(
+        &self,
+        client: &mut Client,
+        record: &dyn Fn(&mut Client) -> Result<()>,
+    ) -> Result<GuestId> {
         let guest = create_guest(client, self.blueprint.build()?)?;
+        record(client).map_err(|error| {
+            error.map_message(|why| {
+                text!(
+                    "{why}. {0} is restored, and `hearth guest start {0}` starts it",
+                    self.name()
+                )
+            })
+        })?;
         record_timeouts(client, GuestSet::of(guest));
         Ok(guest)
     }
 
-    fn install(&self, client: &mut Client) -> Result<Vec<String>> {
+    fn install(
+        &self,
+        client: &mut Client,
+        record: &dyn Fn(&mut Client) -> Result<()>,
+    ) -> Result<Vec<String>> {
         if self.replaces.is_some() {
             let guest = client.view()?.guest_named(self.name())?;
             submit(client, Operation::DeleteGuest { guest })?;
@@ -245,40 +298,23 @@ impl NewGuest {
                 false => adopt(client, name, self.boards)?,
             }
         }
-        let guest = self.create(client)?;
-        if let Some(board) = self.blueprint.described_home {
-            submit(client, Operation::DescribeHome { guest, board })?;
-        }
-        self.rejoin_services(client, guest)?;
-        if let Err(why) = self.join_start_order(client, guest) {
-            client.note(text!(
-                "{why}; `hearth apply` sets the order of starts again"
-            ));
-        }
         if let Err(why) = self.pin_addresses(client) {
             client.note(text!(
                 "{why}; `hearth apply` would give {} other Ethernet addresses",
                 self.name()
             ));
         }
-        Ok(kept)
-    }
-
-    /// Deleting the guest of its name has taken that out of its services.
-    fn rejoin_services(&self, client: &mut Client, guest: GuestId) -> Result<()> {
-        let now = client.view()?;
-        for (service, before) in self.view.state.services() {
-            let had_it = |guests: GuestSet| self.replaces.is_some_and(|it| guests.has(it));
-            let spec = now.state.service(service).map(|it| it.spec.clone());
-            if let Some(mut spec) = spec.filter(|it| it.name == before.spec.name)
-                && matches!(before.spec.backends, Backends::Guests { guests } if had_it(guests))
-                && let Backends::Guests { guests } = &mut spec.backends
-            {
-                *guests = guests.iter().chain([guest]).collect();
-                submit(client, Operation::UpdateService { service, spec })?;
-            }
+        let guest = self.create(client, record)?;
+        if let Some(board) = self.blueprint.described_home {
+            submit(client, Operation::DescribeHome { guest, board })?;
         }
-        Ok(())
+        rejoin(client, self.name(), &self.blueprint.services);
+        if let Err(why) = self.join_start_order(client, guest) {
+            client.note(text!(
+                "{why}; `hearth apply` sets the order of starts again"
+            ));
+        }
+        Ok(kept)
     }
 
     /// Has it start after the guests that its backup names, and before those that waited for the guest it replaces.

@@ -45,14 +45,26 @@ impl Patching {
         sources: Vec<VolumeSource>,
         capacity: &mut Capacity,
     ) -> Result<Self> {
-        // One is the restored state, one keeps the present state, and the comparison may need one.
-        guest.check_room_for_snapshots(board, 3)?;
         let volumes = Vec::from_iter(sources.iter().map(|it| &it.volume));
         // A snapshot may share the damaged blocks that this restore is to replace, and only reading it finds them all.
         let baseline = match has_damage(client, guest, board)? {
             true => None,
             false => Baseline::find(stored, guest, board, &volumes)?,
         };
+        // One keeps the present state. An interrupted restore has that of the restored state, and that to compare with.
+        let has = |is_it: fn(&str) -> bool| {
+            guest
+                .on(board)
+                .flat_map(|it| &it.snapshots)
+                .any(|it| is_it(&it.name))
+        };
+        let has_restored = has(|it| it.starts_with(RESTORE_PREFIX));
+        let has_base = baseline.is_some()
+            || has(|it| it.starts_with(BACKUP_PREFIX) && !it.starts_with(RESTORE_PREFIX));
+        guest.check_room_for_snapshots(
+            board,
+            1 + usize::from(!has_restored) + usize::from(!has_base),
+        )?;
         let differences =
             baseline.map(|it| Vec::from_iter(sources.iter().map(|source| it.difference(source))));
         if let Some(differences) = &differences {

@@ -6,12 +6,13 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::free_mib;
 use cluster_proto::service::jobs::Origin;
 use hearth_client::toolkit::volumes::{Candidate, disk_of, disks, rank};
-use hearth_client::volumes::{Disk, VolumeInfo};
+use hearth_client::volumes::{Disk, VolumeInfo, VolumeRole};
 use hearth_client::{Client, ClusterView, Code, Result, Text};
 use hearth_pack::Size;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::sharing::{Base, Bases};
+use super::transfer::first_staging_name;
 use crate::stored::VolumeSource;
 
 /// The cluster as it would be after the restores that were checked so far.
@@ -23,6 +24,15 @@ pub struct Capacity {
     /// The memory of the planned guests that are tied to one board, in MiB.
     pinned: Vec<(BoardId, u32)>,
     pub bases: Bases,
+    /// No restored volume reserves its space, since not all guests would fit otherwise.
+    pub is_thin: bool,
+    /// The boards that have a part of the guest that is being checked, from an interrupted restore.
+    begun: BoardSet,
+}
+
+/// True for an import that is running, or whose board has yet to notice that its tool is gone.
+pub fn is_unfinished(dataset: &VolumeInfo) -> bool {
+    !dataset.ready && dataset.role == VolumeRole::Foreign
 }
 
 impl PlannedVolume {
@@ -32,6 +42,12 @@ impl PlannedVolume {
             "the shared read-only volume {} is used as it is now; --as restores it too",
             self.name
         )
+    }
+
+    /// True if an interrupted restore has left this dataset with all of it.
+    pub fn has_arrived_as(&self, dataset: &VolumeInfo) -> bool {
+        let is_untouched = dataset.ready && !dataset.used && dataset.role == VolumeRole::Foreign;
+        is_untouched && dataset.id == self.arrival_id() && dataset.snapshots.is_empty()
     }
 
     /// False for a shared read-only volume that the board has already.
@@ -50,6 +66,8 @@ impl Capacity {
             disks,
             pinned: Vec::new(),
             bases: Bases::default(),
+            is_thin: false,
+            begun: BoardSet(0),
         };
         for (board, disk) in capacity.disks.clone() {
             for template in disk.templates.iter().filter(|it| it.ready) {
@@ -76,6 +94,25 @@ impl Capacity {
             template: Some(name.into()),
             source,
         });
+    }
+
+    /// Frees the names and the space of what an interrupted restore has brought of these volumes, since this one takes
+    /// that over.
+    pub fn release_begun(&mut self, volumes: &[PlannedVolume]) {
+        self.begun = BoardSet(0);
+        for (board, disk) in &mut self.disks {
+            for volume in volumes {
+                let names = [volume.name.clone(), first_staging_name(&volume.name)];
+                let is_named = |it: &VolumeInfo| names.iter().any(|name| name.as_str() == it.name);
+                let whole = disk.volumes.extract_if(.., |it| {
+                    is_named(it) && (is_unfinished(it) || volume.has_arrived_as(it))
+                });
+                for dataset in whole.chain(disk.interrupted.extract_if(.., |it| is_named(it))) {
+                    disk.free_bytes += dataset.occupied_bytes();
+                    self.begun = self.begun | BoardSet::of(*board);
+                }
+            }
+        }
     }
 
     /// Makes a check, and repeats it with exact sizes if the estimates do not fit.
@@ -139,7 +176,7 @@ impl Capacity {
             let is_home = blueprint.guest.board.is_some_and(|it| it.0 == board.0);
             let has_memory = self.free_mib(*board) >= blueprint.guest.memory.get();
             // Where its name is taken, the old volume is moved aside. Elsewhere that would stay, to be mistaken for it.
-            Reverse((has_namesake, is_home, has_memory))
+            Reverse((has_namesake, self.begun.has(*board), is_home, has_memory))
         });
         boards.truncate(copies);
         if copies < blueprint.copies() {

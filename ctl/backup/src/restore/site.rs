@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use super::blueprint::Blueprint;
 use super::new_guest::upload;
 use super::placement::Capacity;
-use super::sharing::Base;
+use super::sharing::{Base, Bases};
 use super::{GuestRestore, Restored, templates};
+use crate::catalog::ownership::parse_id;
 use crate::catalog::{Backup, Catalog, Selection};
 use crate::site::Site;
 use crate::store::Store;
@@ -32,11 +33,14 @@ use crate::{Scope, record};
 pub struct RestoreSiteRequest {
     /// Use the newest backups from before this time, in seconds since 1970.
     pub before: Option<u64>,
-    /// The cluster that made the backups, if that had another name.
+    /// The name or ID of the cluster that made the backups, if that was another.
     pub from_cluster: Option<String>,
     /// Do not start the guests.
     #[serde(default)]
     pub stopped: bool,
+    /// Let no volume reserve its space. The plan sets this if not all guests would fit otherwise.
+    #[serde(default)]
+    pub thin: bool,
 }
 
 /// Plans to restore a site. What cannot be restored is a step that says so, and does not hold up the rest. A
@@ -49,18 +53,33 @@ pub fn plan_restore_site(
     request: &RestoreSiteRequest,
 ) -> Result<Planned<RestoreSiteRequest>> {
     let backups = SiteBackups::open(client, request)?;
-    let mut capacity = Capacity::query(client)?;
-    let site = &backups.stored.site;
-    let (mut plan, mut estimated) = (Planned::lossless(request.clone()), capacity.clone());
-    backups.plan_volumes(client, &mut plan, &mut estimated)?;
+    let (site, empty) = (&backups.stored.site, Capacity::query(client)?);
+    let mut attempt = |request: &RestoreSiteRequest, bases: Option<&Bases>| {
+        let (mut plan, mut capacity) = (Planned::lossless(request.clone()), empty.clone());
+        capacity.is_thin = request.thin;
+        if let Some(bases) = bases {
+            capacity.bases = bases.clone().restart(capacity.bases.all);
+        }
+        let misfits = backups.plan_volumes(client, &mut plan, &mut capacity)?;
+        Result::<_>::Ok((plan, capacity, misfits))
+    };
+    let mut best = attempt(request, None)?;
     // Something has not fitted, perhaps only because those before it were estimated too high.
-    if estimated.bases.is_exact {
-        plan = Planned::lossless(request.clone());
-        capacity.bases = estimated.bases.restart(capacity.bases.all);
-        backups.plan_volumes(client, &mut plan, &mut capacity)?;
-    } else {
-        capacity = estimated;
+    if best.1.bases.is_exact {
+        best = attempt(request, Some(&best.1.bases))?;
     }
+    // Or because those before it have reserved their space.
+    if best.2 > 0 && !request.thin {
+        let thin = attempt(
+            &RestoreSiteRequest {
+                thin: true,
+                ..request.clone()
+            },
+            Some(&best.1.bases),
+        )?;
+        best = std::cmp::min_by_key(best, thin, |it| it.2);
+    }
+    let (mut plan, capacity, _) = best;
     for name in backups.outside().filter_map(|it| it.guest.as_deref()) {
         if capacity.view.guest_named(name).is_err() && !backups.guests().contains(&name) {
             plan.steps.push(text!(
@@ -79,12 +98,8 @@ pub fn plan_restore_site(
             steps.push(text!("service {name} is created"));
         }
     }
-    steps.extend(
-        backups
-            .catalog
-            .earlier_series(&backups.stored.backup, client)
-            .map(Text::from),
-    );
+    let warnings = backups.catalog.warnings(&backups.stored.backup, client);
+    steps.extend(warnings.into_iter().map(Text::from));
     Ok(plan)
 }
 
@@ -121,6 +136,7 @@ impl Request<Scope> for RestoreSiteRequest {
         for name in backups.guests() {
             let restored = Capacity::query(client).and_then(|mut capacity| {
                 capacity.bases = bases.clone();
+                capacity.is_thin = self.thin;
                 let restore = backups.check_guest(client, name, &mut capacity)?;
                 if let Some(restore) = restore {
                     authorize(client, &approved.losses, &restore.losses())?;
@@ -168,8 +184,6 @@ pub(crate) struct SiteBackups {
     catalog: Catalog,
     selection: Selection,
     stored: Stored,
-    /// The tag of this cluster's key.
-    key_tag: u32,
 }
 
 impl SiteBackups {
@@ -178,33 +192,34 @@ impl SiteBackups {
         record::noting_damage(client, opened)
     }
 
-    fn read(client: &Client, request: &RestoreSiteRequest) -> Result<Self> {
-        let store = Store::of(client).made_by(request.from_cluster.as_deref());
-        let catalog = store.catalog()?;
+    fn read(client: &mut Client, request: &RestoreSiteRequest) -> Result<Self> {
+        let store = Store::of(client)?.made_by(request.from_cluster.as_deref());
+        let mut catalog = store.catalog()?;
         let selection = Selection {
             number: None,
             before: request.before,
         };
         let backup = catalog.select(None, &selection)?;
         catalog.check_is_newest(&backup, &selection, client)?;
+        catalog.preferred = Some(backup.cluster_id.clone());
         let stored = store.open(&catalog, backup)?;
         Ok(Self {
             store,
             catalog,
             selection,
             stored,
-            key_tag: client.key().cluster,
         })
     }
 
-    /// Adds the steps for the templates and the guests, and takes their space from `capacity`.
+    /// Adds the steps for the templates and the guests, and takes their space from `capacity`. Returns how many
+    /// guests do not fit.
     fn plan_volumes(
         &self,
         client: &mut Client,
         plan: &mut Planned<RestoreSiteRequest>,
         capacity: &mut Capacity,
-    ) -> Result<()> {
-        let steps = &mut plan.steps;
+    ) -> Result<usize> {
+        let (steps, mut misfits) = (&mut plan.steps, 0);
         templates::describe(&self.stored, capacity);
         for template in &self.stored.contents.volumes {
             steps.extend(templates::plan(&self.stored, template, capacity)?);
@@ -213,7 +228,7 @@ impl SiteBackups {
             match self.check_guest(client, name, capacity) {
                 Ok(None) => steps.push(text!("{name} is here already, and is left alone")),
                 Ok(Some(restore)) => {
-                    steps.extend(restore.steps());
+                    steps.extend(restore.steps(!plan.request.stopped));
                     steps.extend(
                         self.catalog
                             .earlier_series(&restore.stored.backup, client)
@@ -222,10 +237,13 @@ impl SiteBackups {
                     plan.destroys.extend(restore.losses());
                 }
                 Err(error) if error.code == Code::Cancelled => return Err(error),
-                Err(error) => steps.push(text!("{name} cannot be restored: {error}")),
+                Err(error) => {
+                    misfits += usize::from(error.code == Code::NoSpace);
+                    steps.push(text!("{name} cannot be restored: {error}"));
+                }
             }
         }
-        Ok(())
+        Ok(misfits)
     }
 
     /// The names of the guests that are to be backed up, or were, in the order in which they start.
@@ -238,9 +256,9 @@ impl SiteBackups {
         let order = site.in_start_order().into_iter();
         let mut names = Vec::from_iter(order.map(|at| site.guests[at].name.as_str()));
         names.retain(|it| !is_excluded(it));
-        let newer = self
-            .outside()
-            .filter(|it| it.time >= self.stored.backup.time);
+        let newer = self.outside().filter(|it| {
+            it.time >= self.stored.backup.time && it.inherited == self.stored.backup.inherited
+        });
         names.extend(newer.filter_map(|it| it.guest.as_deref()));
         names
     }
@@ -273,9 +291,8 @@ impl SiteBackups {
         capacity: &mut Capacity,
     ) -> Result<Option<GuestRestore>> {
         let exists = capacity.view.guest_named(name).is_ok();
-        let succeeded_at = record::succeeded_at(&capacity.view, name);
-        let backup = match self.catalog.select_for(name, succeeded_at, &self.selection) {
-            Err(_) if exists => return Ok(None),
+        let backup = match self.catalog.select(Some(name), &self.selection) {
+            Err(error) if exists && error.code != Code::InvalidRequest => return Ok(None),
             backup => backup?,
         };
         if exists && self.is_intact(client, name, &backup)? {
@@ -284,10 +301,9 @@ impl SiteBackups {
         }
         // A time for the whole site does not ask for a guest that has moved away.
         if !exists {
-            self.catalog.refuse_moved_on(&backup, succeeded_at)?;
+            self.catalog.refuse_moved_on(&backup)?;
         }
-        self.catalog
-            .refuse_outdated(&backup, succeeded_at, &self.selection)?;
+        self.catalog.refuse_outdated(&backup, &self.selection)?;
         let stored = self.store.open(&self.catalog, backup)?;
         GuestRestore::in_its_place(client, stored.into(), capacity).map(Some)
     }
@@ -296,7 +312,7 @@ impl SiteBackups {
     fn offer_as_base(&self, backup: Backup, name: &str, capacity: &mut Capacity) -> Result<()> {
         let (guest, state) = (capacity.view.guest_named(name)?, &capacity.view.state);
         // One that this cluster has backed up may have changed in any way since.
-        if backup.key_tag == self.key_tag {
+        if state.cluster_id == parse_id(&backup.cluster_id) {
             return Ok(());
         }
         let stored = self.store.open(&self.catalog, backup)?;
@@ -323,26 +339,27 @@ impl SiteBackups {
         Ok(())
     }
 
-    /// True if the cluster's guest is the one that `backup` was made of, or was restored from it, and has its volumes.
+    /// True if the cluster's guest is the one that `backup` was made of, or was restored from it to the end, and has
+    /// its volumes.
     fn is_intact(&self, client: &mut Client, name: &str, backup: &Backup) -> Result<bool> {
         let guest = GuestVolumes::query(client, name)?;
-        let succeeded_at = guest.view.state.backup_record(guest.guest).succeeded_at;
-        let all = || self.catalog.of(Some(name));
-        let is_same = all()
-            .filter(|it| it.series == backup.series)
-            .any(|it| it.is_recorded_as(succeeded_at) || !guest.holders(it.source).is_empty());
-        // Its record is of its last backup at the site that it has come from, which is newer than any from here.
-        // A guest that was restored from another cluster has a record of this one from its next backup on.
-        let is_foreign = backup.cluster != client.outline.cluster.as_str();
-        let has_moved_here = (is_foreign
-            || guest.view.state.manager(guest.guest) == Manager::Kubernetes)
-            && succeeded_at != 0
-            && !all().any(|it| it.is_recorded_as(succeeded_at));
+        let (state, id) = (&guest.view.state, guest.guest);
+        let record = state.backup_record(id);
+        let is_same =
+            self.catalog.is_of_present_guest(backup) || !guest.holders(backup.source).is_empty();
+        // What has come from another site is newer than any backup of its name from here. Before 0.4.0, such a guest's
+        // backups did not share an ID.
+        let has_moved_here = record.succeeded_at != 0
+            && (state.manager(id) == Manager::Kubernetes || record.guest_id.is_none())
+            && !self
+                .catalog
+                .of(Some(name))
+                .any(|it| it.is_recorded_as(record.succeeded_at));
         let has_volumes = guest
             .volumes
             .iter()
             .all(|name| guest.disks.iter().any(|it| it.1.volume(name).is_some()));
-        Ok((is_same || has_moved_here) && has_volumes)
+        Ok((is_same || has_moved_here) && has_volumes && !record.awaits_start)
     }
 
     /// Creates a group unless the cluster has one of that name, and returns whether it has.

@@ -96,14 +96,14 @@ pub fn restore(client: &mut Client, stored: &Stored, template: &StoredVolume) ->
     } = place(stored, template, capacity)?;
     if !boards.is_empty() {
         let name = template.label();
-        let (mut image, time) = (stored.disk_image(template)?, stored.backup.time);
-        let import = Import::whole(
-            &name,
-            mib(template.bytes)?,
-            ImportTarget::Template { time },
-            &mut image,
-        );
-        import.run(client, &capacity.view, &boards)?;
+        let (mib, time) = (mib(template.bytes)?, stored.backup.time);
+        stored.source(template).with_image(false, |image| {
+            Import::whole(&name, mib, ImportTarget::Template { time }, image).run(
+                client,
+                &capacity.view,
+                &boards,
+            )
+        })?;
     }
     shortage.map_or(Ok(!boards.is_empty()), |why| Err(Code::NoSpace.error(why)))
 }

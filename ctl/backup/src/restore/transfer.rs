@@ -2,17 +2,17 @@
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{ImportTarget, Origin};
+use cluster_proto::state::types::Manager;
 use hearth_client::toolkit::transfers::{Import, ImportMode};
 use hearth_client::toolkit::volumes::{
     NewCopies, clean_up, disks, exchange, mib, run_when_released,
 };
 use hearth_client::volumes::Disk;
-use hearth_client::{Client, ClusterView, Code, Result};
+use hearth_client::{Client, ClusterView, Code, Error, Result};
 use storage::VolumeName;
 
 use super::blueprint::PlannedVolume;
-use super::placement::Capacity;
-use crate::stored::Stored;
+use super::placement::{Capacity, is_unfinished};
 
 /// A volume is called `NAME-restoring-1` until it takes the place of another.
 const STAGING_SUFFIX: &str = "restoring";
@@ -30,6 +30,15 @@ pub struct Transfer {
     pub displaces: Option<Displaced>,
     /// What it shares its equal chunks with.
     pub base: Option<Origin>,
+}
+
+impl Transfer {
+    /// The name under which it arrives.
+    pub fn name(&self) -> &VolumeName {
+        self.displaces
+            .as_ref()
+            .map_or(&self.volume.name, |it| &it.staged_as)
+    }
 }
 
 /// The names that it takes to put a restored volume in the place of another.
@@ -66,53 +75,102 @@ impl Displaced {
     }
 }
 
-/// The volumes that a restore has created or begun, and removes if it fails.
+/// The volumes that a restore has created or begun.
 #[derive(Default)]
 pub struct Imported(Vec<(VolumeName, BoardId)>);
 
 impl Imported {
-    /// Creates a volume under its final or staging name.
-    pub fn import(
-        &mut self,
-        client: &mut Client,
-        stored: &Stored,
-        transfer: &Transfer,
-    ) -> Result<()> {
-        let Transfer { volume, boards, .. } = transfer;
-        let displaces = transfer.displaces.as_ref();
-        let name = displaces.map_or(&volume.name, |it| &it.staged_as);
-        // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to remove.
-        let view = client.view()?;
-        for (_, disk) in disks(client, &view, boards)? {
-            disk.check_creatable(name, 0)?;
+    /// Creates a volume under its final or staging name, and continues what an interrupted restore has begun.
+    pub fn import(&mut self, client: &mut Client, transfer: &Transfer) -> Result<()> {
+        let volume = &transfer.volume;
+        let name = transfer.name();
+        let (view, mut boards, mut is_begun) = (client.view()?, transfer.boards.clone(), false);
+        for (board, disk) in disks(client, &view, &transfer.boards)? {
+            if disk
+                .volume(name)
+                .is_some_and(|it| volume.has_arrived_as(it))
+            {
+                client.note(format!(
+                    "{} has volume {} from an interrupted restore",
+                    disk.board, volume.name
+                ));
+                self.0.push((name.clone(), board));
+                boards.retain(|it| *it != board);
+                continue;
+            }
+            // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to
+            // remove.
+            // The board refuses to take over an import that is still running.
+            match disk.any_volume(name).is_some_and(is_unfinished) {
+                true => is_begun = true,
+                false => disk.check_creatable(name, 0)?,
+            }
+            is_begun |= disk.interrupted.iter().any(|it| it.name == name.as_str());
         }
-        let board_set = boards.iter().copied().collect();
-        let volume_id = NewCopies::prepare(client, &view, (name, None), board_set)?.id;
-        let image = || stored.disk_image(&volume.stored);
+        if boards.is_empty() {
+            return Ok(());
+        }
+        // A trial's guest exists already, and expects its volumes under IDs of its own.
+        let is_expected = view
+            .state
+            .volumes()
+            .any(|it| it.name == name.as_str() && view.state.manager(it.guest) == Manager::Trial);
+        let id = (!is_expected).then(|| volume.arrival_id());
+        let volume_id =
+            NewCopies::prepare(client, &view, (name, id), boards.iter().copied().collect())?.id;
         let (mib, is_thin) = (mib(volume.stored.bytes)?, volume.is_thin);
-        let result = match (&volume.difference, &transfer.base) {
-            (Some(difference), _) => boards
+        let result = match &volume.difference {
+            Some(difference) => boards
                 .iter()
                 .try_for_each(|it| difference.send(client, *it, (name, volume_id), None)),
-            (None, base) => Import {
-                name,
-                mib,
-                target: ImportTarget::Volume { volume_id, is_thin },
-                image: &mut image()?,
-                mode: base.clone().map_or(ImportMode::Whole, ImportMode::Over),
-            }
-            .run(client, &view, boards),
+            None => volume
+                .source
+                .with_image(is_begun && transfer.base.is_none(), |image| {
+                    let import = Import {
+                        name,
+                        mib,
+                        target: ImportTarget::Volume { volume_id, is_thin },
+                        image,
+                        mode: ImportMode::Identified(volume.stored.digest(), transfer.base.clone()),
+                    };
+                    import.run(client, &view, &boards)
+                }),
         };
-        if !matches!(&result, Err(error) if error.code == Code::AlreadyExists) {
+        // These say that the dataset is somebody else's.
+        if !result
+            .as_ref()
+            .is_err_and(|it| matches!(it.code, Code::AlreadyExists | Code::Conflict))
+        {
             self.0.extend(boards.iter().map(|it| (name.clone(), *it)));
         }
         result
     }
 
-    /// Removes them. A cancellation stays in effect.
-    pub fn remove(self, client: &mut Client, view: &ClusterView) {
-        for (name, board) in self.0 {
-            client.uncancellable(|client| clean_up(client, view, &[name], board));
+    /// Removes them after `error`, unless repeating the restore may get past that. Adds which it is to the error.
+    pub fn keep_or_remove(self, client: &mut Client, view: &ClusterView, error: Error) -> Error {
+        use Code::{Busy, Cancelled, NoLeader, Timeout, Transport, Unreachable};
+        if !matches!(
+            error.code,
+            Busy | Cancelled | NoLeader | Timeout | Transport | Unreachable
+        ) {
+            for (name, board) in self.0 {
+                client.uncancellable(|client| clean_up(client, view, &[name], board));
+            }
+            return error;
         }
+        if self.0.is_empty() {
+            return error;
+        }
+        let error = if error.code == Cancelled {
+            Cancelled.error("cancelled")
+        } else {
+            error
+        };
+        error.map_message(|why| {
+            text!(
+                "{why}. The boards keep what has arrived, and repeating the restore continues from there. To give it \
+                 up, remove the volumes that `hearth volume list` shows as foreign or interrupted"
+            )
+        })
     }
 }

@@ -2,9 +2,7 @@
 
 use cluster_proto::state::types::{BackupRecord, Operation, Wanted};
 use hearth_backup::transfer;
-use hearth_backup::{
-    RestoreRequest, RestoreSiteRequest, Restored, Selection, plan_restore, plan_restore_site,
-};
+use hearth_backup::{RestoreRequest, Restored, Selection, plan_restore, plan_restore_site};
 use hearth_client::managed::{self, PlacementStage, SitePlacement};
 
 use super::*;
@@ -79,16 +77,8 @@ fn a_backup_from_an_earlier_stay_is_restored_only_by_its_number() {
         whole.execute(&mut site.client).unwrap(),
         Restored::default()
     );
-    let stay = site.back_up("db");
+    site.back_up("db");
     plan(&mut site, None).unwrap();
-
-    // With a backup of its own it is like any other guest, which a restore of the site to an earlier time rolls back.
-    let earlier = RestoreSiteRequest {
-        before: Some(stay.time),
-        ..RestoreSiteRequest::default()
-    };
-    let steps = plan_restore_site(&mut site.client, &earlier).unwrap().steps;
-    assert!(steps[0].starts_with("db returns to backup 1"), "{steps:?}");
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn a_failed_verify_stays_in_the_status_until_the_repository_is_repaired() {
             .contains(&TroubleId::BackupDamaged)
     );
 
-    let pruning = plan_prune(&site.client, request!()).unwrap();
+    let pruning = plan_prune(&mut site.client, request!()).unwrap();
     assert_fails(pruning.execute(&mut site.client), Code::Damaged);
 
     // restic would reuse the damaged data.

@@ -41,7 +41,7 @@ impl Site {
     }
 
     fn prune(&mut self, forget: &[&str]) {
-        plan_prune(&self.client, request!("forget": forget))
+        plan_prune(&mut self.client, request!("forget": forget))
             .unwrap()
             .execute(&mut self.client)
             .unwrap();

@@ -2,12 +2,15 @@
 
 mod answers;
 mod arrivals;
+mod connections;
 mod containers;
 mod damage;
 mod faults;
 mod files;
 mod large;
 mod model;
+mod owners;
+mod repetitions;
 mod restores;
 mod runs;
 mod space;
@@ -34,7 +37,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use hearth_backup::{
-    BackedUp, Backup, GuestBackup, RestoreRequest, Restored, Store, list, plan_backup, plan_restore,
+    BackedUp, Backup, Creation, GuestBackup, RestoreRequest, Restored, Store, list, plan_backup,
+    plan_restore,
 };
 use hearth_client::ids::TroubleId;
 use hearth_client::status::{self, ClusterStatus};
@@ -201,7 +205,8 @@ impl Site {
     }
 
     fn backups(&self, guest: &str) -> Vec<Backup> {
-        list(&self.client, Some(guest)).unwrap().backups
+        let client = &mut self.rig.client();
+        list(client, Some(guest)).unwrap().backups
     }
 
     /// What a refused plan has to leave alone: the guests, the pools, and the volume and backups of `db`. The log's
@@ -228,7 +233,7 @@ impl Site {
     }
 
     fn store(&self) -> Store {
-        Store::of(&self.client)
+        Store::offline(&self.client)
     }
 
     /// Runs a shell command in which `restic` is the real one, on this repository.

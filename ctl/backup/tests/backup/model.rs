@@ -209,7 +209,7 @@ impl Model {
     }
 
     fn prune(&mut self) {
-        let plan = plan_prune(&self.site.client, request!()).unwrap();
+        let plan = plan_prune(&mut self.site.client, request!()).unwrap();
         plan.execute(&mut self.site.client).unwrap();
     }
 

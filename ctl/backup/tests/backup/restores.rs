@@ -1,7 +1,7 @@
 //! Restores in place, beside, to files and of a whole site, and trials.
 
 use cluster_proto::manifest::NicRules;
-use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome, Wanted};
+use cluster_proto::state::types::{Operation, TrialOutcome, Wanted};
 use hearth_backup::{TrialRequest, TrialResult, Tried, plan_restore_site};
 use hearth_client::edit::show;
 use hearth_client::policy::Policy;
@@ -233,7 +233,7 @@ fn a_site_comes_back_on_a_cluster_with_another_key() {
     // The new boards were packed with two of the guests, which have begun afresh and have been backed up already.
     let new = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
     assert_ne!(new.client.config().key, old.client.config().key);
-    let before = old.client.unix_ms() / 1000 + 1;
+    let old_id = old.status().cluster_id.unwrap();
     new.rig.settle();
     new.rig.boards(|it| it.write("files", 0, b"anew"));
     new.back_up("files");
@@ -242,14 +242,14 @@ fn a_site_comes_back_on_a_cluster_with_another_key() {
         plan.steps
             .last()
             .unwrap()
-            .starts_with("an earlier site has backups"),
+            .contains(&format!("Choose them with --from-cluster {old_id}")),
         "{:?}",
         plan.steps
     );
 
     let plan = stored(plan_restore_site(
         &mut new.client,
-        request!("before": before),
+        request!("from_cluster": old_id),
     ));
     let restored = stored(plan.clone().execute(&mut new.client));
     assert_eq!(restored.failed, [""; 0]);
@@ -358,18 +358,12 @@ fn a_guest_that_has_had_a_deleted_guests_name_leaves_its_backups() {
 
 #[test]
 fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
-    let site = &mut Site::new();
-    site.run(&[]).unwrap();
+    let old = &mut Site::new();
+    old.run(&[]).unwrap();
     // The cluster was founded again from the same files, with new volumes.
-    for (board, name) in [(ALPHA, "data"), (BETA, "data"), (GAMMA, "store")] {
-        site.lose_snapshots(board, name);
-    }
+    let site = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
     for guest in ["db", "files"] {
         site.rig.boards(|it| it.write(guest, 0, b"anew"));
-    }
-    for guest in [DB, FILES] {
-        let record = BackupRecord::NONE;
-        site.rig.submit(Operation::RecordBackup { guest, record });
     }
     for expected in [2, 0] {
         let plan = plan_restore_site(&mut site.client, request!()).unwrap();
@@ -529,7 +523,7 @@ fn the_schedule_does_not_hide_a_guests_backups_behind_a_namesakes() {
     assert_eq!(new.backups("db").len(), 1);
     new.back_up("db");
     assert!(scheduled(new, "db").failed.is_empty());
-    assert_eq!(new.backups("db").len(), 3);
+    assert_eq!(new.backups("db").len(), 2);
     // That the cluster has made backups of its own says nothing about a guest of its boot package.
     assert_eq!(scheduled(new, "files").failed.len(), 1);
 }

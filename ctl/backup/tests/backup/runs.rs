@@ -103,11 +103,11 @@ fn pruning_keeps_the_newest_and_what_an_earlier_guest_has_left() {
     let numbers =
         |site: &Site| Vec::from_iter(site.backups("db").iter().map(|it| (it.number, it.series)));
     assert_eq!(numbers(site), [(1, 1), (2, 2), (3, 2), (4, 2)]);
-    let plan = stored(plan_prune(&site.client, request!()));
+    let plan = stored(plan_prune(&mut site.client, request!()));
     assert!(plan.destroys.len() == 1 && plan.destroys[0].text.starts_with("backup 2 of db"));
     site.back_up("db");
     assert_fails(plan.execute(&mut site.client), Code::StalePlan);
-    stored(plan_prune(&site.client, request!()))
+    stored(plan_prune(&mut site.client, request!()))
         .execute(&mut site.client)
         .unwrap();
     assert_eq!(numbers(site), [(1, 1), (4, 2), (5, 2)]);
@@ -116,11 +116,12 @@ fn pruning_keeps_the_newest_and_what_an_earlier_guest_has_left() {
         [""; 0]
     );
 
-    plan_prune(&site.client, request!("forget": ["db"]))
-        .unwrap()
-        .execute(&mut site.client)
-        .unwrap();
-    assert_eq!(numbers(site), []);
+    // The name means the earlier guest for as long as that has backups.
+    for left in [vec![(4, 2), (5, 2)], vec![]] {
+        let plan = plan_prune(&mut site.client, request!("forget": ["db"])).unwrap();
+        plan.execute(&mut site.client).unwrap();
+        assert_eq!(numbers(site), left);
+    }
 }
 
 #[test]
@@ -140,7 +141,10 @@ fn a_guests_own_retention_outlives_its_table() {
     site.rig.edit("backup.keep_last = 2", "");
     site.client.reconnect().unwrap();
     assert_eq!(
-        plan_prune(&site.client, request!()).unwrap().destroys.len(),
+        plan_prune(&mut site.client, request!())
+            .unwrap()
+            .destroys
+            .len(),
         1
     );
 }
@@ -149,13 +153,19 @@ fn a_guests_own_retention_outlives_its_table() {
 fn init_makes_a_password_once_and_never_for_a_repository_that_exists() {
     let site = &mut Site::new();
     let password = site.home.join("password");
-    assert!(site.store().init().unwrap().done.contains("opens it"));
+    assert!(
+        site.store()
+            .init(Creation::UnlessKnown)
+            .unwrap()
+            .done
+            .contains("opens it")
+    );
     fs::write(&password, "another").unwrap();
-    assert_fails(site.store().init(), Code::Refused);
+    assert_fails(site.store().init(Creation::UnlessKnown), Code::Refused);
     fs::remove_file(&password).unwrap();
     assert!(
         site.store()
-            .init()
+            .init(Creation::UnlessKnown)
             .unwrap_err()
             .message
             .contains("put its password into")
@@ -163,7 +173,13 @@ fn init_makes_a_password_once_and_never_for_a_repository_that_exists() {
     );
 
     fs::remove_dir_all(site.home.join("repository")).unwrap();
-    assert!(site.store().init().unwrap().done.starts_with("created"));
+    assert!(
+        site.store()
+            .init(Creation::UnlessKnown)
+            .unwrap()
+            .done
+            .starts_with("created")
+    );
     assert_eq!(
         fs::metadata(&password).unwrap().permissions().mode() & 0o777,
         0o600
@@ -215,9 +231,9 @@ fn the_server_guest_opens_no_repository_in_a_folder() {
     let mut environment = site.rig.environment();
     environment.transport = Arc::new(Inside(environment.transport));
     let config = ClusterConfig::load(&ConfigSource::new(site.rig.path("cluster.toml"))).unwrap();
-    let server = Client::connect(config, environment).unwrap();
+    let mut server = Client::connect(config, environment).unwrap();
     assert!(
-        list(&server, None)
+        list(&mut server, None)
             .unwrap_err()
             .message
             .contains("is a folder")

@@ -166,7 +166,7 @@ fn a_full_repository_is_pruned_with_its_reserve_or_says_what_it_lacks() {
             format!("{has_space} || {{ echo 'write: no space left on device' >&2; exit 1; }}");
         let hook = format!("[ $(tail -n 1 $here/calls) != prune ] || [ $when = after ] || {hook}");
         fs::write(site.home.join("hook"), hook).unwrap();
-        let plan = hearth_backup::plan_prune(&site.client, request!()).unwrap();
+        let plan = hearth_backup::plan_prune(&mut site.client, request!()).unwrap();
         plan.execute(&mut site.client)
     };
     let reserve = site.home.join("repository/hearth-reserve");

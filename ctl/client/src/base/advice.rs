@@ -13,6 +13,7 @@ identifiers! {
     ActionId {
         Apply = "apply",
         Arm = "arm",
+        BackupAdopt = "adopt_backups",
         BackupFiles = "backup_files",
         BackupInit = "backup_init",
         BackupList = "backup_list",
@@ -21,6 +22,7 @@ identifiers! {
         BackupRestore = "backup_restore",
         BackupRun = "back_up",
         BackupTry = "try_restore",
+        BackupVerify = "verify_backups",
         Balance = "balance",
         BoardAdd = "add_board",
         BoardDisks = "board_disks",

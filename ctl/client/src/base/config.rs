@@ -4,6 +4,7 @@ use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use cluster_proto::manifest::Board;
+use cluster_proto::node::FrameKey;
 use hearth_common::source::{self, Problem, Source};
 use hearth_common::wire::PORT;
 use hearth_pack::{Outline, secret};
@@ -133,6 +134,11 @@ impl ClusterConfig {
             key_file,
             outline,
         })
+    }
+
+    /// The public tag of its key.
+    pub fn key_tag(&self) -> u32 {
+        FrameKey::new(self.key, self.outline.cluster.as_str()).cluster
     }
 
     /// The files that it was read from, or would have been if they existed. A long-running program watches them.

@@ -48,14 +48,30 @@ pub fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
     is_backed_up(state, id) && !state.is_held(id)
 }
 
+/// What a guest's record keeps of a repository's location. It is never zero.
+pub fn location_digest(location: &str) -> u32 {
+    let [a, b, c, d, ..] = hearth_pack::digest(location.as_bytes()).0;
+    u32::from_le_bytes([a, b, c, d]).max(1)
+}
+
+/// A guest's record as far as it holds for the repository in its `policy`. Backups and trials in a former repository do
+/// not count.
+pub fn record_under(policy: &BackupPolicy, mut record: BackupRecord) -> BackupRecord {
+    if ![0, location_digest(&policy.repository.location)].contains(&record.location) {
+        record.forget_backups();
+    }
+    record
+}
+
 /// Everything that is due in a cluster.
 pub fn due(state: &FullClusterState, config: &BackupConfig, now: u64, zone: &TimeZone) -> Due {
     let mut due = Due::default();
     for (id, _, guest) in state.guests().filter(|it| is_scheduled(state, it.0)) {
-        let (name, record) = (guest.name.to_string(), state.backup_record(id));
+        let name = guest.name.to_string();
         let Some(policy) = config.policy(&name) else {
             continue;
         };
+        let record = record_under(policy, state.backup_record(id));
         if is_backup_due(policy.schedule, &record, now, zone) {
             due.backups.push(name.clone());
         }
@@ -82,7 +98,7 @@ pub fn is_trial_due(policy: &BackupPolicy, record: &BackupRecord, now: u64) -> b
         return false;
     };
     let wait = match record.trial {
-        TrialOutcome::Passed => interval.as_secs(),
+        TrialOutcome::Passed | TrialOutcome::BootedOnly => interval.as_secs(),
         _ => interval.as_secs().min(TRIAL_RETRY_S),
     };
     plausible(record.trial_at, now).is_none_or(|it| now >= it + wait)

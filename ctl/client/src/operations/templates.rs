@@ -375,9 +375,6 @@ impl Upload {
 /// Warns of a system image that a guest with firmware will not boot. One without any loader may well be data.
 fn boot_note(image: &mut DiskImage) -> Option<String> {
     let inspection = boot::inspect(image);
-    if let Some(why) = inspection.truncation() {
-        return Some(crate::Error::from(why.into_failure(&image.path)).to_string());
-    }
     match &inspection.loader {
         Loader::Missing => None,
         Loader::NeedsEntry(loader) => Some(boot::entry_advice(loader)),

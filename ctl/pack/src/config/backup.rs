@@ -159,6 +159,8 @@ pub struct TrialPolicy {
     pub line: String,
     /// How long the guest may take to boot.
     pub timeout: Duration,
+    /// A container's app cannot run without a network, so that its failure says nothing about the backup.
+    pub needs_network: bool,
 }
 
 impl Default for TrialPolicy {
@@ -167,6 +169,7 @@ impl Default for TrialPolicy {
             interval: Some(seconds(7 * DAY)),
             line: "login:".into(),
             timeout: seconds(10 * MINUTE),
+            needs_network: false,
         }
     }
 }
@@ -441,6 +444,7 @@ fn read_trial(keys: &mut Keys<'_, '_, '_>, inherited: Option<&TrialPolicy>) -> T
         interval: interval.map_or(otherwise.interval, |it| it.value),
         line: line.map_or(otherwise.line, |it| it.value),
         timeout: timeout.map_or(otherwise.timeout, |it| seconds(it.value)),
+        needs_network: keys.is_true("trial_needs_network", otherwise.needs_network),
     }
 }
 

@@ -75,7 +75,9 @@ function BackupForm({ present, sshKey }) {
     // The default schedule would make every guest overdue, since nothing here would keep it.
     const timing = present || hasDuties() ? { schedule, trial } : { schedule: "manual", trial: "never" };
     const retention = Object.fromEntries(RETENTION.map(([key]) => [key, Number(fields[key])]));
-    return { address: "/settings/backup", body: { ...(kind && { repository, password }), ...timing, ...retention } };
+    const create = fields.origin === "new";
+    const body = { ...(kind && { repository, password, create }), ...timing, ...retention };
+    return { address: "/settings/backup", body };
   };
   return html`<${SettingsForm} back="#/data" request=${request}>
     <h2>Where</h2>
@@ -156,7 +158,8 @@ function Password({ present }) {
   const [password] = useState(randomPassword);
   const [origin, setOrigin] = useState("new");
   return html`
-    <${Select} label="Repository" value=${origin} onChange=${(/** @type {Event} */ event) => setOrigin(valueOf(event))}
+    <${Select} label="Repository" name="origin" value=${origin}
+      onChange=${(/** @type {Event} */ event) => setOrigin(valueOf(event))}
       options=${[["new", "Create a new one"], ["existing", "Use one that is there already"]]} />
     ${origin === "new"
       ? html`

@@ -61,15 +61,26 @@ function DeletedGuests({ guests, revision }) {
   /** @type {import("../hooks.js").Resource<Api<"BackupList">>} */
   const list = useResource("/backups", { revision });
   return html`<${Card} title="Backups of deleted guests">
-    ${loaded(list, ({ backups }) => {
+    ${loaded(list, ({ backups: all, present = {} }) => {
+      // A new guest may have the name of a deleted one.
+      const isOfDeleted = (/** @type {Api<"Backup">} */ { guest, guest_id }) =>
+        guest && (guest in present ? present[guest] !== guest_id : guests.every((it) => it.name !== guest));
+      const backups = all.filter(isOfDeleted);
       const names = new Set(backups.flatMap((it) => it.guest ?? []));
-      guests.forEach((it) => names.delete(it.name));
-      if (names.size === 0) return html`<p class="muted">No deleted guest has a backup.</p>`;
+      const clusters = new Map(all.filter((it) => it.inherited).map((it) => [it.cluster_id, it.cluster]));
       return html`
-        <p class="muted">The last backups of a guest stay until you remove them.</p>
-        <${Table} label="Backups of deleted guests" columns=${["Guest", "Backups", "Newest", "Data", ""]}>
-          ${[...names].map((name) => deletedGuestRow(name, backups.filter((it) => it.guest === name).reverse()))}
-        <//>`;
+        ${[...clusters].map(([id, name]) => html`<div class="row" key=${id}>
+          <p>Some backups belong to another cluster ${name} (ID ${id}), and are not pruned.</p>
+          ${isAdmin() && html`<${Action} kind="small risky"
+            onClick=${() => perform("POST", "/backups/adopt", { from_cluster: id })}>Take them over<//>`}
+        </div>`)}
+        ${names.size === 0
+          ? html`<p class="muted">No deleted guest has a backup.</p>`
+          : html`
+            <p class="muted">The last backups of a guest stay until you remove them.</p>
+            <${Table} label="Backups of deleted guests" columns=${["Guest", "Backups", "Newest", "Data", ""]}>
+              ${[...names].map((name) => deletedGuestRow(name, backups.filter((it) => it.guest === name).reverse()))}
+            <//>`}`;
     })}
   <//>`;
 }

@@ -5,11 +5,11 @@ use std::net::Ipv4Addr;
 use axum::body::Body;
 use axum::response::Response;
 use hearth_backup::{
-    BackedUp, BackupList, BackupRequest, PruneRequest, Pruned, RestoreRequest, Restored, Selection,
-    Store, TrialRequest, TrialResult, Tried, check_may_prune, plan_backup, plan_prune,
-    plan_restore, plan_scheduled_backups, plan_scheduled_trial,
+    AdoptRequest, BackedUp, BackupList, BackupRequest, ClusterIdentity, PruneRequest, Pruned,
+    RestoreRequest, Restored, Selection, Store, TrialRequest, Tried, check_may_prune, plan_adopt,
+    plan_backup, plan_prune, plan_restore, plan_scheduled_backups, plan_scheduled_trial,
 };
-use hearth_client::{CancelToken, Code, Environment, LossKind, Planned};
+use hearth_client::{CancelToken, Code, Done, Environment, LossKind, Planned};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -81,10 +81,13 @@ pub fn routes() -> Vec<Route> {
             .returning(Content::Json(schema_of::<BackupList>)),
         route("prune_backups", "POST /backups/prune").task(Cluster(Admin), |job, Nothing {}| prune(job, Vec::new()))
             .summary("Prune the backups"),
+        route("adopt_backups", "POST /backups/adopt").task(Cluster(Admin), adopt)
+            .summary("Take over the backups of a lost cluster"),
         route("forget_backups", "DELETE /guests/{guest}/backups")
             .task(Cluster(Admin), |job, Forget { guest }| prune(job, vec![guest]))
             .summary("Remove the backups of {guest}")
-            .description("It also prunes, so its plan lists other guests' backups that the retention does not keep."),
+            .description("If a deleted guest had the name, only its backups go. It also prunes, so its plan lists \
+                other guests' backups that the retention does not keep."),
         route("list_backups", "GET /guests/{guest}/backups").custom(Guest(Viewer), list)
             .summary("List a guest's backups")
             .description("It reads the repositories, so it also works for a deleted guest, and without the boards.")
@@ -106,22 +109,13 @@ pub fn routes() -> Vec<Route> {
 async fn list(call: Call, _: Body) -> ApiResult<Response> {
     call.query::<NoQuery>()?;
     let slot = wait_for_slot(&call.app.listing_slots, "the repository").await?;
-    let (connector, ending) = (&call.app.connector, CancelOnDrop::default());
-    let store = Store {
-        config: connector.outline(|it| it.backup.clone()),
-        cluster: Some(connector.cluster_name()),
-        environment: Environment {
-            cancel: ending.0.clone(),
-            ..connector.environment().clone()
-        },
-    };
+    let ending = CancelOnDrop::default();
+    let store = store_of(&call, &ending);
     let listing = blocking(move || {
         let _slot = slot;
         let guest = call.names.get("guest").map(String::as_str);
         if guest.is_none() && store.config.repositories().is_empty() {
-            return Ok(BackupList {
-                backups: Vec::new(),
-            });
+            return Ok(BackupList::default());
         }
         Ok(store.list(guest)?)
     });
@@ -133,9 +127,27 @@ async fn list(call: Call, _: Body) -> ApiResult<Response> {
     Ok(json_response(&list))
 }
 
+/// The repositories, with what the server has last heard from the cluster.
+pub(super) fn store_of(call: &Call, ending: &CancelOnDrop) -> Store {
+    let connector = &call.app.connector;
+    let cluster = ClusterIdentity::new(&connector.cluster_name(), Some(connector.key_tag()));
+    Store {
+        config: connector.outline(|it| it.backup.clone()),
+        cluster: Some(match call.app.monitor.view() {
+            Some(view) => cluster.with_state(&view.state),
+            None => cluster,
+        }),
+        from_cluster: None,
+        environment: Environment {
+            cancel: ending.0.clone(),
+            ..connector.environment().clone()
+        },
+    }
+}
+
 /// Ends restic when its request has timed out or was broken off.
 #[derive(Default)]
-struct CancelOnDrop(CancelToken);
+pub(super) struct CancelOnDrop(CancelToken);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
@@ -173,7 +185,12 @@ fn judge_backup(job: &mut Job, guest: &str, mut answer: BackedUp) -> ApiResult<B
 pub fn prune(job: &mut Job, forget: Vec<String>) -> ApiResult<Pruned> {
     // The execution checks this too, but only after somebody has confirmed the plan.
     check_may_prune(&mut job.client)?;
-    let plan = plan_prune(&job.client, &PruneRequest { forget })?;
+    let plan = plan_prune(&mut job.client, &PruneRequest { forget })?;
+    job.run(plan)
+}
+
+fn adopt(job: &mut Job, request: AdoptRequest) -> ApiResult<Done> {
+    let plan = plan_adopt(&mut job.client, &request)?;
     job.run(plan)
 }
 
@@ -190,7 +207,7 @@ pub fn try_on_schedule(job: &mut Job, guest: String) -> ApiResult<Tried> {
 }
 
 fn judge_trial(job: &mut Job, tried: Tried) -> ApiResult<Tried> {
-    job.incomplete_if(tried.result != TrialResult::Passed);
+    job.incomplete_if(!tried.result.has_booted());
     Ok(tried)
 }
 

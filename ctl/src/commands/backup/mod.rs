@@ -5,9 +5,10 @@ mod repository;
 mod restore;
 
 use hearth_backup::{
-    BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
-    VerifyRequest, check_may_prune, plan_backup, plan_repair, plan_scheduled_backups,
-    plan_scheduled_trial, plan_scheduled_verification, record_removal,
+    AdoptRequest, BackedUp, BackupRequest, Creation, PruneRequest, Pruned, Store, TimeZone,
+    TrialRequest, TrialResult, VerifyRequest, check_may_prune, plan_adopt, plan_backup,
+    plan_repair, plan_scheduled_backups, plan_scheduled_trial, plan_scheduled_verification,
+    record_removal,
 };
 use hearth_client::backup_schedule;
 use hearth_client::{Client, Plan as _, Planned, Preview, Result};
@@ -36,6 +37,9 @@ pub struct Arguments {
 enum Command {
     /// Create the repository, and a password for it unless its file exists.
     Init {
+        /// Create it although the cluster has made backups at that location, since those are lost for good.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         repository: RepositoryOptions,
     },
@@ -82,7 +86,7 @@ enum Command {
     },
     /// Remove the backups that the retention does not keep, and free their space.
     Prune {
-        /// Also remove all backups of this guest; may be given several times.
+        /// Also remove all backups of this guest, or of the deleted one that had its name; may be given several times.
         #[arg(long, value_name = "GUEST")]
         forget: Vec<String>,
         /// Prune although a repository is damaged. The backups that go may be the only sound ones.
@@ -93,6 +97,17 @@ enum Command {
         yes: bool,
         #[command(flatten)]
         repository: RepositoryOptions,
+    },
+    /// Take over the backups of a lost cluster, so that they are pruned like this one's.
+    Adopt {
+        /// That cluster's name or ID; by default the only other one of this name.
+        #[arg(long, value_name = "NAME")]
+        from_cluster: Option<String>,
+        /// Do not ask. The plan is printed all the same.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: Target,
     },
     Restore(restore::Arguments),
     Files(files::List),
@@ -109,7 +124,30 @@ enum Command {
 /// Runs one of the commands for backups.
 pub fn run(arguments: &Arguments) -> Result<Output> {
     match &arguments.command {
-        Command::Init { repository } => Ok(Output::done(&repository.store()?.init()?)),
+        Command::Init { force, repository } => {
+            let (store, client) =
+                repository.store_with_cluster("whether it has backups there already")?;
+            let done = store.init(if *force {
+                Creation::Always
+            } else {
+                Creation::UnlessKnown
+            })?;
+            client.map_or(Ok(()), |mut it| store.reconcile(&mut it))?;
+            Ok(Output::done(&done))
+        }
+        Command::Adopt {
+            from_cluster,
+            yes,
+            target,
+        } => target.change(|client| {
+            let plan = plan_adopt(
+                client,
+                &AdoptRequest {
+                    from_cluster: from_cluster.clone(),
+                },
+            )?;
+            confirm_and_run(client, plan, "Take them over?", *yes, Output::done)
+        }),
         Command::Run {
             due: true, target, ..
         } => target.change(run_due),
@@ -154,9 +192,11 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             yes,
             repository,
         } => {
-            let store = repository.store()?;
-            if !force {
-                repository.check_may_prune()?;
+            let question =
+                "whether the repository is damaged (if in doubt, run `hearth backup verify` first)";
+            let (store, mut client) = repository.store_with_cluster(question)?;
+            if let Some(client) = client.as_mut().filter(|_| !force) {
+                check_may_prune(client)?;
             }
             let pruned = prune(&store, forget.clone(), *yes)?;
             // Retention alone never removes a guest's newest backup.
@@ -175,7 +215,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
                     guest: guest.clone(),
                 }),
             )?;
-            Ok(Output::of(&answer).failed_if(answer.result != TrialResult::Passed))
+            Ok(Output::of(&answer).failed_if(!answer.result.has_booted()))
         }),
     }
 }
@@ -215,7 +255,8 @@ fn run_due(client: &mut Client) -> Result<Output> {
         let backed_up = run_plan(client, plan)?;
         has_failed |= !backed_up.failed.is_empty();
         if !backed_up.guests.is_empty() {
-            match check_may_prune(client).and_then(|()| prune(&Store::of(client), Vec::new(), true))
+            match check_may_prune(client)
+                .and_then(|()| prune(&Store::of(client)?, Vec::new(), true))
             {
                 Ok(pruned) => answer.pruned = pruned,
                 Err(error) => answer.prune_error = Some(error),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hearth_backup::{Store, check_may_prune, record_damage};
+use hearth_backup::{ClusterIdentity, Store, record_damage};
 use hearth_client::{Client, Code, Progress, Result, WithCode as _};
 use hearth_pack::backup::{
     BackupConfig, DEFAULT_PASSWORD_FILE, RepositoryConfig, repository_location,
@@ -15,7 +15,7 @@ use crate::render;
 /// Where the backups are.
 #[derive(clap::Args)]
 pub struct RepositoryOptions {
-    /// The cluster that has made the backups, if that had another name.
+    /// The name or ID of the cluster that has made the backups, if that was another.
     #[arg(long, value_name = "NAME")]
     pub from_cluster: Option<String>,
     /// Use this repository and no cluster.toml, as when that is lost.
@@ -44,31 +44,40 @@ impl RepositoryOptions {
             }
             None => {
                 let outline = self.target.source().outline()?;
-                (outline.backup, Some(outline.cluster.to_string()))
+                let key_tag = self.target.config().ok().map(|it| it.key_tag());
+                (
+                    outline.backup,
+                    Some(ClusterIdentity::new(outline.cluster.as_str(), key_tag)),
+                )
             }
         };
-        let store = Store {
+        Ok(Store {
             config,
             cluster,
+            from_cluster: self.from_cluster.clone(),
             environment: interactive_environment(None),
-        };
-        Ok(store.made_by(self.from_cluster.as_deref()))
+        })
     }
 
-    /// Refuses if the cluster knows of damage. Pruning needs no cluster, so one that does not answer allows it.
-    pub fn check_may_prune(&self) -> Result<()> {
-        let connected = self.repository.is_none().then(|| self.target.connect());
-        match connected.map(|it| check_may_prune(&mut it?)) {
-            Some(Err(error)) if error.code == Code::Damaged => Err(error),
-            Some(Err(why)) => {
-                note(format!(
-                    "the cluster cannot be asked whether the repository is damaged ({why}). If in doubt, run \
-                     `hearth backup verify` first"
-                ));
-                Ok(())
-            }
-            _ => Ok(()),
+    /// The repositories with all that the cluster knows of them, and its client. A cluster that does not answer is
+    /// only worth a note, which says what it is not asked about.
+    pub fn store_with_cluster(&self, question: &str) -> Result<(Store, Option<Client>)> {
+        let mut store = self.store()?;
+        if self.repository.is_some() || store.config.repositories().is_empty() {
+            return Ok((store, None));
         }
+        let asked = self
+            .target
+            .connect()
+            .and_then(|mut it| Ok((ClusterIdentity::of(&mut it)?, it)));
+        match asked {
+            Ok((cluster, client)) => {
+                store.cluster = Some(cluster);
+                return Ok((store, Some(client)));
+            }
+            Err(why) => note(format!("the cluster cannot be asked {question}: {why}")),
+        }
+        Ok((store, None))
     }
 
     /// Keeps the cluster from calling its backups good.

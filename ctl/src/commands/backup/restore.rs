@@ -86,6 +86,7 @@ impl Arguments {
                     before: backup.before,
                     from_cluster,
                     stopped,
+                    thin: false,
                 };
                 let plan = plan_restore_site(client, &request)?;
                 return self.carry_out(client, plan);

@@ -7,7 +7,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::rig::{CLUSTER, Fleet, Site, VOLUMES, volume_bytes};
+use super::rig::{CLUSTER, Fleet, Site, User, VOLUMES, volume_bytes};
 use crate::named;
 use crate::real_boards::RealBoards;
 
@@ -53,6 +53,25 @@ pub fn site_with_repository(configuration: &str) -> Site<RealBoards> {
     let site = Site::serving(boards, &[]);
     site.well();
     site
+}
+
+/// Gives `db` a file system with the file `/notes/to buy`.
+pub fn write_notes(site: &Site<RealBoards>) {
+    let script = "mkdir -p tree/notes; printf milk >'tree/notes/to buy'
+        PATH=$PATH:/usr/sbin:/sbin mke2fs -q -t ext4 -O ^has_journal,^resize_inode -N 32 -d tree disk.img 256k";
+    let mut shell = Command::new("sh");
+    assert!(
+        shell
+            .args(["-ec", script])
+            .current_dir(site.boards.folder())
+            .status()
+            .unwrap()
+            .success()
+    );
+    let image = fs::read(site.boards.folder().join("disk.img")).unwrap();
+    site.boards
+        .boards
+        .with(move |it| it.write("db", 0, &image[..64 << 10]));
 }
 
 /// The tasks of the schedule, the oldest first, once the one with this operation has ended.
@@ -226,4 +245,27 @@ fn a_tenant_returns_its_guest_to_a_backup_and_only_an_admin_creates_one() {
     let pruned = admin.confirms("DELETE /guests/db/backups", json!({}));
     assert_eq!(pruned["removed"][0]["guest"], "db");
     assert_eq!(listed(), 0);
+}
+
+#[test]
+fn an_admin_lists_and_downloads_the_files_in_a_backup() {
+    let site = site_with_repository(&backed_up("schedule = 'manual', trial = 'never'"));
+    write_notes(&site);
+    let admin = site.admin();
+    admin.does("POST /guests/db/backups", json!({}));
+
+    assert_eq!(
+        admin.get("/guests/db/backups/files?path=/notes")["files"][0]["name"],
+        "to buy"
+    );
+    let download = |user: &User<'_>, path: &str| {
+        user.send(
+            &format!("GET /guests/db/backups/download?number=1&path={path}"),
+            &[],
+            &[],
+        )
+    };
+    assert_eq!(download(&admin, "/notes/to%20buy").body, b"milk");
+    download(&admin, "/typo").refused(404, "is not in this backup");
+    download(&site.user("t", &["--role=operator"]), "/notes").refused(403, "admin");
 }

@@ -11,7 +11,7 @@ use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentStatus};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::backups::{backed_up, cluster, site_with_repository};
+use super::backups::{backed_up, cluster, site_with_repository, write_notes};
 use super::containers::{prepare_image, print, site_for_containers};
 use super::notify::Hook;
 use super::rig::{CLUSTER, Site};
@@ -122,6 +122,7 @@ fn the_page_says_when_it_is_empty_or_out_of_date() {
 #[test]
 fn a_guest_is_backed_up_and_restored_beside_itself() {
     let site = site_with_repository(&backed_up("schedule = 'manual', trial = 'never'"));
+    write_notes(&site);
     browse(&site.link(), "backups.js", |order| {
         panic!("unknown order {order:?}")
     });

@@ -208,8 +208,8 @@ mod tests {
             ],
         ),
         (
-            "the tests of backups damage repositories and try restores",
-            &["backup repair", "backup try"],
+            "the tests of backups have two clusters, damage repositories and try restores",
+            &["backup adopt", "backup repair", "backup try"],
         ),
     ];
 

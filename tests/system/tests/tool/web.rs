@@ -30,7 +30,7 @@ fn the_curl_lines_of_the_manual_work() {
     symlink(uefi::small_disk(), cluster.folder().join("debian.qcow2")).unwrap();
     fs::write(
         cluster.folder().join("id_ed25519.pub"),
-        "ssh-ed25519 AAAAC3 anna@laptop\n",
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0YS2PLMhB5v0sso6W2CWtCBp1gLb2SbODPFYAB+dt1 anna@laptop\n",
     )
     .unwrap();
     let page = fs::read_to_string(paths::project().join("docs/how-to/server.md")).unwrap();

@@ -6,7 +6,7 @@ mod announcers;
 pub mod apply;
 mod apply_operation;
 mod backends;
-mod backups;
+pub(crate) mod backups;
 mod balancing;
 mod boards;
 mod checks;

@@ -21,7 +21,7 @@ use crate::{Client, ClusterView, Code, Result, Text, Waited};
 /// How long a new container gets to become healthy, unless the operator chooses.
 pub const DEFAULT_HEALTH_TIMEOUT_S: u64 = 300;
 /// A container without a HEALTHCHECK must stay up for this long.
-const SETTLING_S: u64 = 10;
+pub(super) const SETTLING_S: u64 = 10;
 /// The lines of the log that a timeout quotes.
 const QUOTED_LINES: u32 = 10;
 

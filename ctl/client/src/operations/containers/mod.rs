@@ -2,7 +2,7 @@
 //!
 //! `logs`, `exec` and `status` talk to a guest's init, and `health` waits for it. `end` reads what a container that has
 //! ended left on its console. `conditions` turns an init's report into troubles. All of that is untrusted, and `text`
-//! makes it safe to show.
+//! makes it safe to show. `verdict` judges the app in a restored copy.
 //!
 //! `definition` reads a guest's settings from the boards, and `pins` records them in the lock. `templates` gives the
 //! pools an image, and `cleanup` removes it again. `older_init` names the guests that need an update.
@@ -19,6 +19,7 @@ pub(crate) mod pins;
 mod status;
 pub(crate) mod templates;
 mod text;
+mod verdict;
 
 pub use definition::{ContainerSettings, SecretValues, SuppliedFiles};
 pub use end::ContainerEnd;
@@ -34,6 +35,7 @@ pub use status::{ContainerStatus, HealthId, status};
 pub(crate) use status::{ask_changes, ask_state};
 pub(crate) use text::plain_line;
 pub use text::plain_text;
+pub use verdict::{AppVerdict, judge_copy};
 
 use hearth_init_protocol::stream::Reply;
 

@@ -76,7 +76,7 @@ pub fn page(status: &ClusterStatus, counted: &[CounterSet]) -> Page {
     guests(&mut page, status);
     super::health::add(&mut page, status);
     page.add_for_guests(status, &super::protection::METRICS);
-    page.add_for_guests(status, &super::backups::METRICS);
+    super::backups::add(&mut page, status);
     page.add_for_boards(status, &super::damage::METRICS);
     super::storage::add(&mut page, status);
     super::services::add(&mut page, status);

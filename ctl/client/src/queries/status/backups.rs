@@ -4,7 +4,9 @@
 //! a backup holds up either.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{BackupRecord, TrialOutcome, Verification};
+use cluster_proto::state::types::{
+    BackupRecord, TrialOutcome, Verification, VerificationOutcome, Wanted,
+};
 use hearth_pack::Size;
 use hearth_pack::backup::{BackupConfig, Schedule};
 use schemars::JsonSchema;
@@ -14,7 +16,7 @@ use super::types::ClusterStatus;
 use crate::base::clock::rough_duration;
 use crate::base::ids::{TroubleId, identifiers};
 use crate::operations::backup_schedule::REPAIR_ADVICE;
-use crate::operations::backup_schedule::{is_overdue, is_scheduled};
+use crate::operations::backup_schedule::{is_overdue, is_scheduled, record_under};
 use crate::{ClusterView, Phrase, Text};
 
 static RESTORE_FIRST: Phrase = Phrase::new(|| {
@@ -31,6 +33,79 @@ identifiers! {
         Failed = "failed",
         /// The cluster had no memory or space to spare, or it was cancelled.
         Skipped = "skipped",
+        /// It booted, but its app needs a share or the network, and so was not judged.
+        BootedOnly = "booted_only",
+    }
+}
+
+identifiers! {
+    /// How the reading back of backups has ended.
+    VerificationId {
+        /// All that was read is right.
+        Sound = "sound",
+        Damaged = "damaged",
+        /// A repository could not be read to the end, which proves nothing about it.
+        Incomplete = "incomplete",
+    }
+}
+
+/// How much of the backups the schedule has read back. Times are in seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupVerification {
+    /// When it was last attempted.
+    pub time: u64,
+    /// How that has ended; `null` if an earlier release made the attempt.
+    pub outcome: Option<VerificationId>,
+    /// When the current round began.
+    pub since: Option<u64>,
+    /// How much of the repositories that round has read, from 0 to 100.
+    pub percent: u16,
+    /// About how many bytes that is.
+    pub read_bytes: u64,
+    /// When the last round that read everything began.
+    pub complete_since: Option<u64>,
+}
+
+/// A time in a record, unless it is zero.
+fn recorded(seconds: u32) -> Option<u64> {
+    (seconds != 0).then_some(seconds.into())
+}
+
+impl BackupVerification {
+    fn new(record: &Verification) -> Option<Self> {
+        Some(Self {
+            time: recorded(record.attempted_at)?,
+            outcome: match record.outcome {
+                VerificationOutcome::None => None,
+                VerificationOutcome::Sound => Some(VerificationId::Sound),
+                VerificationOutcome::Damaged => Some(VerificationId::Damaged),
+                VerificationOutcome::Incomplete => Some(VerificationId::Incomplete),
+            },
+            since: recorded(record.round_began_at),
+            percent: record.parts * 100 / Verification::PARTS,
+            read_bytes: u64::from(record.mib) << 20,
+            complete_since: recorded(record.complete_since),
+        })
+    }
+
+    fn notes(&self, now: u64) -> impl Iterator<Item = Text> + use<> {
+        let age = |time: u64| rough_duration(now.saturating_sub(time) * 1_000);
+        let progress = self.since.map(|since| {
+            let mut text = text!(
+                "{} % of the backups' data ({}) has been read back and verified in the last {}",
+                self.percent,
+                Size(self.read_bytes),
+                age(since)
+            );
+            if let Some(complete) = self.complete_since.filter(|it| *it != since) {
+                text += &format!(", and all of it in the last {}", age(complete));
+            }
+            text
+        });
+        let failure = (self.outcome == Some(VerificationId::Incomplete)).then(|| {
+            text!("the last verification of the backups could not finish: `hearth backup verify --all` shows why")
+        });
+        progress.into_iter().chain(failure)
     }
 }
 
@@ -51,28 +126,29 @@ pub struct LastBackup {
     pub trial: Option<TrialId>,
     /// When a trial last passed.
     pub trial_passed: Option<u64>,
+    /// Whether the last trial that booted fetched only a sample of the backup, and took the rest from a board.
+    #[serde(default)]
+    pub trial_partial: bool,
 }
 
 impl LastBackup {
     /// `None` for a guest that neither has backups nor is meant to.
     fn new(schedule: Option<Schedule>, record: &BackupRecord, now: u64) -> Option<Self> {
-        let time = |seconds: u32| (seconds != 0).then_some(u64::from(seconds));
         (schedule.is_some() || record.succeeded_at != 0).then(|| Self {
             schedule: schedule.map(|it| it.to_string()),
-            time: time(record.succeeded_at),
-            failed: time(record.failed_at),
+            time: recorded(record.succeeded_at),
+            failed: recorded(record.failed_at),
             overdue: schedule.is_some_and(|it| is_overdue(it, record, now)),
-            trial_time: time(record.trial_at),
+            trial_time: recorded(record.trial_at),
             trial: match record.trial {
                 TrialOutcome::None => None,
                 TrialOutcome::Passed => Some(TrialId::Passed),
                 TrialOutcome::Failed => Some(TrialId::Failed),
                 TrialOutcome::Skipped => Some(TrialId::Skipped),
+                TrialOutcome::BootedOnly => Some(TrialId::BootedOnly),
             },
-            trial_passed: time(match record.trial {
-                TrialOutcome::Passed => record.trial_at,
-                _ => record.trial_passed_at,
-            }),
+            trial_passed: recorded(record.trial_passed_at),
+            trial_partial: record.is_trial_partial,
         })
     }
 
@@ -81,10 +157,11 @@ impl LastBackup {
         self.schedule.is_some() && self.failed.is_some()
     }
 
-    /// How the last trial has ended, unless it has passed or the guest is no longer meant to be backed up.
+    /// How the last trial has ended, unless it has booted or the guest is no longer meant to be backed up.
     pub fn unpassed_trial(&self) -> Option<TrialId> {
-        self.trial
-            .filter(|it| self.schedule.is_some() && *it != TrialId::Passed)
+        self.trial.filter(|it| {
+            self.schedule.is_some() && ![TrialId::Passed, TrialId::BootedOnly].contains(it)
+        })
     }
 
     fn overdue_text(&self, guest: &str, now: u64) -> Text {
@@ -107,21 +184,6 @@ impl LastBackup {
     }
 }
 
-/// Says how much of the backups the schedule has read back, and since when.
-fn verification_note(record: &Verification, now: u64) -> Option<Text> {
-    let age = |time: u32| rough_duration(now.saturating_sub(time.into()) * 1_000);
-    let mut text = text!(
-        "{} % of the backups' data ({}) has been read back and verified in the last {}",
-        record.parts * 100 / Verification::PARTS,
-        Size(u64::from(record.mib) << 20),
-        age(record.round_began_at)
-    );
-    if ![0, record.round_began_at].contains(&record.complete_since) {
-        text += &format!(", and all of it in the last {}", age(record.complete_since));
-    }
-    (record.round_began_at != 0).then_some(text)
-}
-
 impl ClusterStatus {
     /// Adds the guests' backups as of `now`, in seconds since 1970. One that has merely failed is a note until it is
     /// overdue.
@@ -134,9 +196,11 @@ impl ClusterStatus {
             );
             self.add_trouble(TroubleId::BackupDamaged.with(text));
         }
-        if damage_at == 0 && !config.repositories().is_empty() {
-            self.notes
-                .extend(verification_note(&view.state.verification(), now));
+        if !config.repositories().is_empty() {
+            self.backup_verification = BackupVerification::new(&view.state.verification());
+        }
+        if let Some(verification) = self.backup_verification.as_ref().filter(|_| damage_at == 0) {
+            self.notes.extend(verification.notes(now));
         }
         for row in &mut self.guests {
             let (id, name) = (GuestId(row.number), &row.name);
@@ -144,14 +208,28 @@ impl ClusterStatus {
                 .policy(name)
                 .filter(|_| is_scheduled(&view.state, id));
             let record = view.state.backup_record(id);
+            let record = policy.map_or(record, |it| record_under(it, record));
             row.last_backup = LastBackup::new(policy.map(|it| it.schedule), &record, now);
-            if policy.is_some()
-                && record.trial == TrialOutcome::Passed
-                && record.trial_passed_at != record.trial_at
+            if record.awaits_start
+                && view
+                    .state
+                    .guest(id)
+                    .is_some_and(|it| it.wanted == Wanted::Stopped)
             {
                 self.notes.push(text!(
-                    "the last trial restore of {name} was partial, since its backup exceeds `verify_budget`"
+                    "a restore has stopped {name}. If that was interrupted, repeat it, or run \
+                     `hearth guest start {name}`"
                 ));
+            }
+            match record.trial {
+                _ if policy.is_none() => {}
+                TrialOutcome::Passed if record.is_trial_partial => self.notes.push(text!(
+                    "the last trial restore of {name} was partial, since its backup exceeds `verify_budget`"
+                )),
+                TrialOutcome::BootedOnly => self.notes.push(text!(
+                    "the last trial restore of {name} only booted, since its app needs a share or the network"
+                )),
+                _ => {}
             }
             let Some(last) = &mut row.last_backup else {
                 continue;
@@ -179,9 +257,10 @@ impl ClusterStatus {
             last.time = last.time.filter(|it| *it > damage_at);
         }
         // The cluster cannot know what the repository holds, and a backup of an empty guest would become the newest.
-        let backups = || self.guests.iter().flat_map(|it| &it.last_backup);
-        if damage_at == 0 && backups().any(|it| it.overdue) && backups().all(|it| it.time.is_none())
-        {
+        let mut backups = self.guests.iter().flat_map(|it| &it.last_backup);
+        let mut records = view.state.guests().map(|it| view.state.backup_record(it.0));
+        let is_new = records.all(|it| it.succeeded_at == 0 && it.repository_id == 0);
+        if damage_at == 0 && is_new && backups.any(|it| it.overdue) {
             self.notes.push(Text::from(&RESTORE_FIRST));
         }
         for (guest, trouble) in troubles {

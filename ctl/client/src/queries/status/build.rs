@@ -72,6 +72,7 @@ impl ClusterStatus {
             guests,
             services: ServiceStatus::all(view, reports),
             groups: GroupStatus::all(sources),
+            backup_verification: None,
         };
         for trouble in troubles(&status, view) {
             status.add_trouble(trouble);

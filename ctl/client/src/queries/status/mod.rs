@@ -21,7 +21,7 @@ use crate::{Client, ClusterView, Result};
 pub use crate::operations::boards::links::Links;
 pub use crate::operations::boards::quorum::Quorum;
 pub(crate) use crate::operations::boards::quorum::quorum;
-pub use backups::{LastBackup, TrialId};
+pub use backups::{BackupVerification, LastBackup, TrialId, VerificationId};
 pub use board_loss::{BoardLoss, FailoverOutcome, GuestFailover};
 pub use details::StatusDetails;
 pub use top::{BoardUsage, GuestUsage, Top, top};

@@ -5,7 +5,7 @@ use cluster_proto::state::types::Share;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::backups::LastBackup;
+use super::backups::{BackupVerification, LastBackup};
 use super::{Links, Quorum};
 use crate::base::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
@@ -88,6 +88,9 @@ pub struct ClusterStatus {
     /// Groups.
     #[serde(default)]
     pub groups: Vec<GroupStatus>,
+    /// How far the schedule has read the backups back; `null` before its first attempt.
+    #[serde(default)]
+    pub backup_verification: Option<BackupVerification>,
 }
 
 impl ClusterStatus {

@@ -11,21 +11,21 @@ pub trait Backups: Sync {
     ///
     /// # Errors
     /// They cannot be reached.
-    fn count(&self, client: &Client, name: &str, record: BackupRecord) -> Result<usize>;
+    fn count(&self, client: &mut Client, name: &str, record: BackupRecord) -> Result<usize>;
 
     /// Gives them the second of these names instead of the first. It can be repeated. The caller has excluded other
     /// backups.
     ///
     /// # Errors
     /// Not all of them could be renamed.
-    fn rename(&self, client: &Client, names: (&str, &str), record: BackupRecord) -> Result<()>;
+    fn rename(&self, client: &mut Client, names: (&str, &str), record: BackupRecord) -> Result<()>;
 }
 
 /// Refuses a rename that would leave backups behind under the old name.
 pub(super) struct NoAccess;
 
 impl Backups for NoAccess {
-    fn count(&self, client: &Client, name: &str, record: BackupRecord) -> Result<usize> {
+    fn count(&self, client: &mut Client, name: &str, record: BackupRecord) -> Result<usize> {
         if record == BackupRecord::NONE || client.outline.backup.repositories().is_empty() {
             return Ok(0);
         }
@@ -35,7 +35,12 @@ impl Backups for NoAccess {
         Err(refusal(Code::Unsupported, why))
     }
 
-    fn rename(&self, client: &Client, (old, _): (&str, &str), record: BackupRecord) -> Result<()> {
+    fn rename(
+        &self,
+        client: &mut Client,
+        (old, _): (&str, &str),
+        record: BackupRecord,
+    ) -> Result<()> {
         self.count(client, old, record).map(drop)
     }
 }

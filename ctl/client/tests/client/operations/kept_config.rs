@@ -23,7 +23,11 @@ fn with_the_key_alone_apply_finds_nothing_to_change() {
     assert_fails(pull(&request, rig.environment()), Code::NotFound);
 
     fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
-    fs::write(rig.path("anna.pub"), "ssh-ed25519 AAAAC3").unwrap();
+    fs::write(
+        rig.path("anna.pub"),
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIN0YS2PLMhB5v0sso6W2CWtCBp1gLb2SbODPFYAB+dt1",
+    )
+    .unwrap();
     fs::write(rig.path("tools.img"), "tools").unwrap();
     rig.add_guest(
         "kiosk",

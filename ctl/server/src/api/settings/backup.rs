@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 use std::path::Path;
 
-use hearth_backup::Store;
+use hearth_backup::{Creation, Store};
 use hearth_client::in_cluster::require_remote;
 use hearth_client::settings::{Edit, Section, Setting};
 use hearth_client::{Code, Done, Preview, Text};
@@ -69,6 +69,9 @@ pub struct SetBackup {
     /// The password of an existing repository, or that which a new one gets. The first setup needs it. Keep a copy
     /// in another place: no answer has it, and no backup can be read without it.
     password: Option<Secret>,
+    /// `false` if the repository has to be there already, and `true` to create one even where the cluster has made
+    /// backups before. By default a new `repository` is created if it is missing.
+    create: Option<bool>,
     /// Such as `03:00`, `Sun 03:00`, `every 6h` or `manual`.
     schedule: Option<String>,
     /// How often a restore is tried: `daily`, `weekly`, `monthly` or `never`.
@@ -259,14 +262,31 @@ pub fn set(job: &mut Job, request: SetBackup) -> ApiResult<Done> {
     let after = edit.rehearse(&job.client)?.backup;
     let policy = after.default.as_ref().expect("the edit has set it");
     refuse_side_effects(&before, &after)?;
-    let mut preview = preview(before.default.as_ref(), policy, opens_repository);
+    let creation = match request.create {
+        Some(true) => Creation::Always,
+        None if request.repository.is_some() => Creation::UnlessKnown,
+        _ => Creation::Never,
+    };
+    let mut preview = preview(
+        before.default.as_ref(),
+        policy,
+        opens_repository.then_some(creation),
+    );
+    let asked = opens_repository
+        .then(|| Store::of(&mut job.client).ok())
+        .flatten();
+    let known = asked.unwrap_or_else(|| Store::offline(&job.client));
+    let store = Store {
+        config: BackupConfig::for_reading(policy.repository.clone()),
+        ..known
+    };
     let is_known = before
         .default
         .is_some_and(|it| it.repository.location == policy.repository.location);
     let has_backups = || {
-        store_of(job, &policy.repository)
+        store
             .list(None)
-            .is_ok_and(|it| !it.backups.is_empty())
+            .is_ok_and(|it| it.backups.iter().any(|it| !it.inherited))
     };
     if !is_known && has_backups() {
         let pruned = "that repository has backups, and the next pruning removes those that these settings do not keep";
@@ -274,9 +294,16 @@ pub fn set(job: &mut Job, request: SetBackup) -> ApiResult<Done> {
     }
     job.approve(preview)?;
     if opens_repository {
-        create_or_open(job, &policy.repository)?;
+        job.client
+            .step(format!("opening {}", policy.repository.location));
+        create_or_open(&store, &policy.repository.location, creation)?;
     }
-    commit(job, &edit)?;
+    job.client.outline = commit(job, &edit)?;
+    if opens_repository && let Err(why) = store.reconcile(&mut job.client) {
+        job.client.note(text!(
+            "the status may be that of another repository until the next backup: {why}"
+        ));
+    }
     files.keep();
     Ok(Done::new(format!(
         "backups go to {}",
@@ -300,16 +327,21 @@ fn refuse_side_effects(before: &BackupConfig, after: &BackupConfig) -> ApiResult
     Ok(())
 }
 
-fn preview(before: Option<&BackupPolicy>, after: &BackupPolicy, opens_repository: bool) -> Preview {
+fn preview(
+    before: Option<&BackupPolicy>,
+    after: &BackupPolicy,
+    creation: Option<Creation>,
+) -> Preview {
     let location = &after.repository.location;
-    let open = text!("create the repository {location}, or check that the password opens it");
-    let mut steps = Vec::from_iter(opens_repository.then_some(open));
+    let mut steps = Vec::from_iter(creation.map(|it| match it {
+        Creation::Never => text!("check that the password opens the repository {location}"),
+        _ => text!("create the repository {location}, or check that the password opens it"),
+    }));
     steps.push("write [backup] in cluster.toml".into());
     let mut destroys = Vec::new();
     if let Some(before) = before.filter(|it| it.repository.location != *location) {
         destroys.push(left_behind(&before.repository));
-        let advice =
-            "back each guest up afterwards: until then its status is that of the former repository";
+        let advice = "each guest needs a new backup, unless that repository has its last one";
         steps.push(advice.into());
     }
     let counts = |it: Retention| [it.last, it.daily, it.weekly, it.monthly];
@@ -331,19 +363,15 @@ fn left_behind(repository: &RepositoryConfig) -> Text {
     )
 }
 
-fn store_of(job: &Job, repository: &RepositoryConfig) -> Store {
-    Store {
-        config: BackupConfig::for_reading(repository.clone()),
-        ..Store::of(&job.client)
-    }
-}
-
 /// The configuration must never name a repository that its password does not open.
-fn create_or_open(job: &Job, repository: &RepositoryConfig) -> ApiResult<()> {
-    let location = &repository.location;
-    job.client.step(format!("opening {location}"));
-    match store_of(job, repository).init() {
+fn create_or_open(store: &Store, location: &str, creation: Creation) -> ApiResult<()> {
+    match store.init(creation) {
         Ok(_) => Ok(()),
+        Err(error) if error.code == Code::Unreachable && creation == Creation::Never => {
+            let why =
+                text!("no repository can be opened at {location}, so nothing was changed: {error}");
+            Err(Code::Unreachable.error(why).into())
+        }
         Err(error) if error.code == Code::Refused => {
             let why = format!(
                 "{location} is a repository with another password: give that one, or choose another place. Nothing \

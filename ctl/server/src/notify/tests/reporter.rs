@@ -450,6 +450,7 @@ fn backups_that_fail_one_after_another_are_gathered() {
         trial_time: Some(1),
         trial: Some(trial),
         trial_passed: None,
+        trial_partial: false,
     };
     site.status.guests[0].last_backup = Some(last(Some(2), TrialId::Passed));
     site.none(1);

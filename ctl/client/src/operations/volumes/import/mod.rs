@@ -1,7 +1,8 @@
 //! Streams an image to several boards at once, and continues where an interrupted import has stopped.
 //!
 //! A pool keeps a *resume point* with an incomplete volume: an offset, and a digest of the image up to there. An import
-//! continues only if its own image has that digest, so two different files are never mixed.
+//! continues only if its own image has that digest, so two different files are never mixed. An image whose contents
+//! have a known digest uses that at every point, and so continues without being read again.
 
 mod patch;
 mod reader;
@@ -14,6 +15,7 @@ use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::jobs::{
     ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
 };
+use cluster_proto::state::types::Digest;
 use hearth_pack::{DiskImage, Size};
 use storage::VolumeName;
 
@@ -54,6 +56,8 @@ pub enum ImportMode {
     Whole,
     /// They store only what differs from this dataset, and share the rest.
     Over(Origin),
+    /// One of those two, for contents with this digest. Whatever ends it, the boards keep what has arrived for a day.
+    Identified(Digest, Option<Origin>),
     /// It is one chunk of this version, with which they repair that chunk of this dataset.
     Repair(Origin, u32, BlockVersion),
 }
@@ -116,6 +120,9 @@ impl<'a> Import<'a> {
                 Ok(Attempt::Blocked(board)) => stream_blocked(client, board),
                 Err(error) => error,
             };
+            if self.identity().is_some() {
+                return Err(error);
+            }
             if !is_blocked && matches!(error.code, Code::Unreachable | Code::Transport) {
                 return Err(error.map_message(|why| {
                     text!("{why}. Repeating the command continues the transfer")
@@ -131,26 +138,36 @@ impl<'a> Import<'a> {
         }
     }
 
+    fn identity(&self) -> Option<Digest> {
+        match self.mode {
+            ImportMode::Identified(digest, _) => Some(digest),
+            _ => None,
+        }
+    }
+
     fn job(&self, client: &Client, board: BoardId) -> Result<BoardJob> {
         let (name, mib, target) = (wire_name(self.name), self.mib, self.target);
         let cluster = client.key().cluster;
         let task = match (&self.mode, target) {
-            (ImportMode::Over(base), ImportTarget::Volume { volume_id, is_thin }) => {
-                JobTask::ImportOver {
+            (
+                ImportMode::Over(base) | ImportMode::Identified(_, Some(base)),
+                ImportTarget::Volume { volume_id, is_thin },
+            ) => JobTask::ImportOver {
+                name,
+                volume_id,
+                mib,
+                is_thin,
+                base: base.clone(),
+                cluster,
+            },
+            (ImportMode::Whole | ImportMode::Identified(..) | ImportMode::Over(_), _) => {
+                JobTask::Import {
                     name,
-                    volume_id,
                     mib,
-                    is_thin,
-                    base: base.clone(),
+                    target,
                     cluster,
                 }
             }
-            (ImportMode::Whole | ImportMode::Over(_), _) => JobTask::Import {
-                name,
-                mib,
-                target,
-                cluster,
-            },
             (ImportMode::Repair(origin, chunk, version), _) => JobTask::Repair {
                 origin: origin.clone(),
                 chunk: *chunk,
@@ -173,12 +190,9 @@ impl<'a> Import<'a> {
             ));
         }
         let meter = client.meter(self.image.path.display().to_string());
-        send(
-            client,
-            jobs,
-            &mut ImageReader::new(self.image, start),
-            &meter,
-        )
+        let identity = self.identity();
+        let mut reader = ImageReader::new(self.image, start).identified_by(identity);
+        send(client, jobs, &mut reader, &meter)
     }
 
     /// The earliest of the boards' resume points if all of them match the image, or else its start.
@@ -192,6 +206,14 @@ impl<'a> Import<'a> {
         let Some(&earliest) = points.first().filter(|it| it.offset > 0) else {
             return Ok(ResumePoint::default());
         };
+        if let Some(identity) = self.identity() {
+            let is_same = points.iter().all(|it| it.digest == identity);
+            return Ok(if is_same {
+                earliest
+            } else {
+                ResumePoint::default()
+            });
+        }
         let meter = client.meter(format!("comparing {}", self.image.path.display()));
         let mut reader = ImageReader::new(self.image, ResumePoint::default());
         let mut keepalive = client.deadline(KEEPALIVE_INTERVAL);

@@ -41,6 +41,8 @@ pub struct ImageReader<'a> {
     image: &'a mut DiskImage,
     /// How far it has read. The digest chains the offset and the bytes of every chunk that is not all zeros.
     pub point: ResumePoint,
+    /// If set, it is the digest of every point, and the bytes are not hashed.
+    identity: Option<Digest>,
     /// The chunk that was read last.
     data: Vec<u8>,
     chunks_to_resume_point: u32,
@@ -52,9 +54,17 @@ impl<'a> ImageReader<'a> {
         Self {
             image,
             point,
+            identity: None,
             data: vec![0; CHUNK],
             chunks_to_resume_point: 0,
         }
+    }
+
+    /// Lets `identity` stand for the image's contents.
+    pub fn identified_by(mut self, identity: Option<Digest>) -> Self {
+        self.identity = identity;
+        self.point.digest = identity.unwrap_or(self.point.digest);
+        self
     }
 
     pub fn length(&self) -> u64 {
@@ -75,7 +85,7 @@ impl<'a> ImageReader<'a> {
         beyond.fill(0);
         self.point.offset += CHUNK as u64;
         let has_data = !is_zero(&self.data);
-        if has_data {
+        if has_data && self.identity.is_none() {
             self.point.digest = chain(&self.point.digest, offset, &self.data);
         }
         Ok(has_data)
