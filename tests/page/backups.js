@@ -1,4 +1,5 @@
 // node backups.js LINK, against fake boards and an empty repository: a backup, and the ways back to it.
+import assert from "node:assert/strict";
 import { finders, inspect, withPage } from "./browser.js";
 
 const [loginLink] = process.argv.slice(2);
@@ -19,9 +20,18 @@ await withPage(loginLink, async (page) => {
   await button("Back up now").click();
   await button("Restore backup 1").waitFor();
   await button("Try a restore").click();
-  await sees("Booted");
   await sees("Passed: ");
   await inspect(page, "backups");
+
+  await button("Files in backup 1").click();
+  await button("notes/").click();
+  await button("Download to buy").waitFor();
+  await inspect(page, "backup-files");
+  for (const [label, name] of [["Download to buy", "to buy"], ["Download this folder", "notes.zip"]]) {
+    const [download] = await Promise.all([page.waitForEvent("download"), button(label).click()]);
+    assert.equal(download.suggestedFilename(), name);
+  }
+  await button("Close").click();
 
   await button("Restore backup 1").click();
   await sees("since the backup is rolled back");

@@ -1,21 +1,29 @@
 //! Lists and fetches single files from the ext4 file systems in a backup.
 //!
 //! `partition` chooses a file system, whose segments are fetched when [`guest_files`](hearth_client::guest_files)
-//! reads them, and `extract` writes its files. All that a file system says is hostile.
+//! reads them. `compose` finds a project's folders. `walk` passes the files to a `folder` on this machine, or to an
+//! `archive`. All that a file system says is hostile.
 
-mod extract;
+mod archive;
+mod compose;
+mod folder;
 mod partition;
+mod walk;
 
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use hearth_client::Result;
-use hearth_client::guest_files::{FileKind, FileSystem, Tree, printable};
+use hearth_client::guest_files::{FileKind, FileSystem, Node, Tree, printable};
+use hearth_client::{Code, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Selection};
 use super::store::Store;
+
+pub use archive::Download;
+pub use compose::BackupProject;
 
 /// Names a file or folder in a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -24,7 +32,10 @@ pub struct BrowseRequest {
     pub guest: String,
     /// Which backup.
     pub backup: Selection,
-    /// The volume. The default is the first that has ext4.
+    /// A Compose project. The path then begins in its folder, or in its `volume`.
+    #[serde(default)]
+    pub project: Option<String>,
+    /// The guest's or the project's volume. The default is the guest's first that has ext4.
     pub volume: Option<String>,
     /// The partition, counted from 1 at the start of the volume. The default is the largest that has ext4.
     pub partition: Option<usize>,
@@ -38,10 +49,21 @@ impl BrowseRequest {
         Self {
             guest: guest.into(),
             backup: Selection::default(),
+            project: None,
             volume: None,
             partition: None,
             path: path.into(),
         }
+    }
+
+    /// What to call a copy of it.
+    fn name(&self) -> &OsStr {
+        let of_project = self
+            .project
+            .as_ref()
+            .map(|it| self.volume.as_ref().unwrap_or(it));
+        let whole = Path::new(of_project.unwrap_or(&self.guest)).file_name();
+        self.path.file_name().or(whole).unwrap_or("files".as_ref())
     }
 }
 
@@ -69,6 +91,12 @@ pub struct FileList {
     pub path: String,
     /// The entries.
     pub files: Vec<BackupFile>,
+    /// The guest's other partitions and volumes, which are not part of this, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<String>,
+    /// In the root folder of a Compose guest, its projects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<BackupProject>,
 }
 
 /// What was fetched.
@@ -84,8 +112,20 @@ pub struct FetchedFiles {
     pub bytes: u64,
     /// What is left out on purpose, a sentence each.
     pub skipped: Vec<String>,
-    /// What the file system is too damaged to give, a sentence each.
+    /// What the file system is too damaged to give, or the target cannot hold, a sentence each.
     pub failed: Vec<String>,
+    /// The guest's other partitions and volumes, which are not part of this, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<String>,
+}
+
+/// What a request has named.
+struct Found {
+    backup: Backup,
+    tree: Tree,
+    node: Node,
+    is_container: bool,
+    unread: Vec<String>,
 }
 
 impl Store {
@@ -94,8 +134,13 @@ impl Store {
     /// # Errors
     /// There is no such backup or path, it has no ext4, e2fsprogs is missing, or the repository cannot be read.
     pub fn list_files(&self, request: &BrowseRequest) -> Result<FileList> {
-        let (backup, tree) = self.open_tree(request)?;
-        let found = tree.resolve(request.path.as_os_str().as_bytes())?;
+        let Found {
+            backup,
+            tree,
+            node: found,
+            is_container,
+            unread,
+        } = self.find_file(request)?;
         let entries = match found.entry.kind {
             FileKind::Folder => tree.children(&found)?,
             _ => vec![found.entry.clone()],
@@ -115,17 +160,24 @@ impl Store {
                 bytes: inode
                     .filter(|it| it.kind == FileKind::File)
                     .map(|it| it.bytes),
-                modified: inode.map(|it| it.modified),
+                modified: inode.and_then(|it| it.modified.try_into().ok()),
                 target: link
                     .map(|it| tree.file_system.read_link(it))
                     .transpose()?
                     .map(|it| printable(&it)),
             });
         }
+        let path = found.display();
         Ok(FileList {
             backup,
-            path: found.display(),
+            projects: if is_container && path == "/" {
+                compose::projects(&tree)?
+            } else {
+                Vec::new()
+            },
+            path,
             files,
+            unread,
         })
     }
 
@@ -140,31 +192,77 @@ impl Store {
         to: &Path,
         overwrite: bool,
     ) -> Result<FetchedFiles> {
-        let name = request.path.file_name().unwrap_or(request.guest.as_ref());
         let to = if to.is_dir() {
-            to.join(name)
+            to.join(request.name())
         } else {
             to.into()
         };
-        extract::check_free(&to, overwrite)?;
-        let (backup, tree) = self.open_tree(request)?;
-        let found = tree.resolve(request.path.as_os_str().as_bytes())?;
-        let mut fetched = FetchedFiles {
-            backup,
+        folder::check_free(&to, overwrite)?;
+        let found = self.find_file(request)?;
+        let tally = folder::write(&found.tree, &found.node, &self.environment, &to)?;
+        Ok(FetchedFiles {
+            backup: found.backup,
             path: to,
-            files: 0,
-            bytes: 0,
-            skipped: Vec::new(),
-            failed: Vec::new(),
-        };
-        extract::write(&tree, &found, &self.environment, &mut fetched).map(|()| fetched)
+            files: tally.files,
+            bytes: tally.bytes,
+            skipped: tally.skipped,
+            failed: tally.failed,
+            unread: found.unread,
+        })
     }
 
-    fn open_tree(&self, request: &BrowseRequest) -> Result<(Backup, Tree)> {
-        let (stored, warning) = self.find(&request.guest, 0, &request.backup)?;
-        self.environment.notes(warning);
+    /// Finds a file or folder that is to be streamed.
+    ///
+    /// # Errors
+    /// Those of [`Self::list_files`], or it is a file that cannot be read.
+    pub fn open_download(&self, request: &BrowseRequest) -> Result<Download> {
+        let Found {
+            tree, node, unread, ..
+        } = self.find_file(request)?;
+        let file = walk::inode_of(&tree, &node)?.filter(|it| it.kind == FileKind::File);
+        file.iter()
+            .try_for_each(|it| tree.file_system.check_readable(it))?;
+        Ok(Download {
+            tree,
+            node,
+            file,
+            name: printable(request.name().as_bytes()),
+            unread,
+            environment: self.environment.clone(),
+        })
+    }
+
+    fn find_file(&self, request: &BrowseRequest) -> Result<Found> {
+        let (stored, warnings) = self.find(&request.guest, &request.backup)?;
+        self.environment.notes(warnings);
         let is_container = stored.site.guests[stored.position()?].is_container();
-        let file_system = FileSystem::open(|| partition::find(&stored, request))?;
-        Ok((stored.backup, Tree::new(file_system, is_container)?))
+        if request.project.is_some() && !is_container {
+            return Err(Code::InvalidRequest.error(format!(
+                "{} is no Compose guest, and has no projects",
+                request.guest
+            )));
+        }
+        let mut unread = Vec::new();
+        let file_system = FileSystem::open(|| partition::find(&stored, request, &mut unread))?;
+        let tree = Tree::new(file_system, is_container)?;
+        let base = request
+            .project
+            .as_ref()
+            .map(|it| compose::folder(&tree, it, request.volume.as_deref()));
+        let base = base.transpose()?.map(|it| it + "/").unwrap_or_default();
+        let node = tree.resolve(&[base.as_bytes(), request.path.as_os_str().as_bytes()].concat());
+        let node = node.map_err(|error| match error.code {
+            Code::NotFound if !unread.is_empty() => error.map_message(|why| {
+                text!("{why}. Not all of it was searched: {}", unread.join("; "))
+            }),
+            _ => error,
+        })?;
+        Ok(Found {
+            backup: stored.backup,
+            tree,
+            node,
+            is_container,
+            unread,
+        })
     }
 }

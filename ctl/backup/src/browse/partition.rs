@@ -3,6 +3,8 @@
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use cluster_proto::manifest::Guest;
+use cluster_proto::state::types::VARIABLES_SERIAL;
 use hearth_client::guest_files::{self, FILE_NAME, Image, Partition, Segments, SharedVolume};
 use hearth_client::words::listed;
 use hearth_client::{Code, Result};
@@ -11,6 +13,7 @@ use hearth_pack::Size;
 
 use super::BrowseRequest;
 use crate::contents::SEGMENT_BYTES;
+use crate::restore::blueprint::volume_of;
 use crate::scratch::{Scratch, scratch_error};
 use crate::stored::{RandomAccess, Stored, VolumeSource};
 
@@ -30,47 +33,68 @@ impl Segments for RandomAccess {
     }
 }
 
-/// Finds the file system that `request` means.
-pub fn find(stored: &Stored, request: &BrowseRequest) -> Result<Image> {
-    let (all, environment) = (&stored.contents.volumes, &stored.restic.environment);
-    let chosen = Vec::from_iter(
-        all.iter()
-            .filter(|it| request.volume.as_ref().is_none_or(|name| *name == it.name)),
+/// Finds the file system that `request` means, and adds a sentence for each other place with files to `unread`.
+pub fn find(stored: &Stored, request: &BrowseRequest, unread: &mut Vec<String>) -> Result<Image> {
+    let (all, guest) = (
+        &stored.contents.volumes,
+        &stored.site.guests[stored.position()?],
     );
-    let names = listed(&Vec::from_iter(all.iter().map(|it| it.name.clone())), "and");
-    if let Some(name) = request.volume.as_ref().filter(|_| chosen.is_empty()) {
+    let named = request
+        .volume
+        .as_ref()
+        .filter(|_| request.project.is_none());
+    if let Some(name) = named.filter(|it| stored.contents.volume(it).is_none()) {
+        let names = listed(&Vec::from_iter(all.iter().map(|it| it.name.clone())), "and");
         return Err(Code::NotFound.error(format!(
             "{} has no volume {name}; it has {names}",
             stored.backup
         )));
     }
-    let guest = &stored.site.guests[stored.position()?];
-    let disks = chosen.len().saturating_sub(usize::from(
-        guest.is_container() || guest.machine.has_firmware(),
-    ));
-    for stored_volume in chosen {
-        let volume = SharedVolume::new(stored.source(stored_volume).random_access());
-        let mut found = volume.partitions()?;
-        found.retain(|it| request.partition.is_none_or(|number| number == it.number));
-        let Some(&partition) = found.iter().max_by_key(|it| it.bytes()) else {
+    let mut image = None;
+    for stored_volume in all
+        .iter()
+        .filter(|it| named.is_none_or(|name| *name == it.name))
+    {
+        let name = &stored_volume.name;
+        if !holds_files(guest, name) && named.is_none() || stored_volume.segments.is_empty() {
             continue;
+        }
+        if image.is_some() {
+            unread.push(format!("volume {name} is not read without --volume {name}"));
+            continue;
+        }
+        let volume = SharedVolume::new(stored.source(stored_volume).random_access());
+        let (found, foreign) = volume.partitions()?;
+        let place = |number| match number {
+            0 => format!("volume {name}"),
+            _ => format!("partition {number} of volume {name}"),
         };
-        let (name, number) = (&stored_volume.name, partition.number);
-        if disks > 1 {
-            environment.note(format!(
-                "this is volume {name}; --volume chooses among {names}"
-            ));
-        }
-        if found.len() > 1 {
-            let describe = found
+        unread.extend(
+            foreign
                 .iter()
-                .map(|it| format!("{} ({})", it.number, Size(it.bytes())));
-            let partitions = listed(&Vec::from_iter(describe), "and");
-            environment.note(format!(
-                "this is partition {number} of {name}; --partition chooses among {partitions}"
-            ));
-        }
-        return present(&stored.source(stored_volume), volume, partition);
+                .map(|it| format!("{} has {}, which cannot be read", place(it.number), it.kind)),
+        );
+        let wanted = found
+            .iter()
+            .filter(|it| request.partition.is_none_or(|number| number == it.number));
+        let chosen = wanted.max_by_key(|it| it.bytes());
+        let others = found
+            .iter()
+            .filter(|it| chosen.is_none_or(|chosen| chosen.number != it.number));
+        unread.extend(others.map(|it| {
+            format!(
+                "{} ({}) is not read without --partition {}",
+                place(it.number),
+                Size(it.bytes()),
+                it.number
+            )
+        }));
+        image = chosen
+            .map(|it| present(&stored.source(stored_volume), volume, *it))
+            .transpose()?;
+    }
+    if let Some(image) = image {
+        return Ok(image);
     }
     let (backup, guest) = (&stored.backup, &request.guest);
     let what = match request.partition {
@@ -79,6 +103,7 @@ pub fn find(stored: &Stored, request: &BrowseRequest) -> Result<Image> {
         }
         None => "no ext4 file system".into(),
     };
+    let what = [&[what], &unread[..]].concat().join("; ");
     let restore = advice!("hearth backup restore {guest} --number {}", backup.number);
     Err(Code::Unsupported.error(text!(
         "{backup} has {what}. For other file systems, restore it as a new guest and copy the file from that \
@@ -86,6 +111,18 @@ pub fn find(stored: &Stored, request: &BrowseRequest) -> Result<Image> {
         restore.clone().with_option("--as", format_args!("{guest}-old")),
         restore.with_option("--to", format_args!("{guest}.img"))
     )))
+}
+
+/// False for the volumes with a container's image or with UEFI's variables.
+fn holds_files(guest: &Guest, volume: &str) -> bool {
+    let disk = guest
+        .disks
+        .iter()
+        .find(|it| volume_of(&it.backing) == Some(volume));
+    disk.is_some_and(|it| {
+        !(guest.is_container() && it.read_only
+            || guest.machine.has_firmware() && it.serial.as_str() == VARIABLES_SERIAL)
+    })
 }
 
 /// Mounts the file system's bytes, or else copies them all.

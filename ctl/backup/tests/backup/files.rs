@@ -37,6 +37,24 @@ impl Site {
         site
     }
 
+    /// Backs up the container guest `app`, whose data volume has these folders with a file each.
+    fn back_up_container_with(&mut self, folders: &str) {
+        self.shell(&format!(
+        "mkdir data; cd data; mkdir -p {folders}; for it in {folders}; do echo $it >$it/file; done; cd ..
+         PATH=$PATH:/usr/sbin:/sbin mke2fs -q -t ext4 -O ^has_journal -N 32 -O ^resize_inode -d data data.img 256k"
+    ));
+        create(&mut self.client, &new_container(&self.rig, "app"));
+        let image = fs::read(self.home.join("data.img")).unwrap();
+        assert!(image[64 << 10..].iter().all(|it| *it == 0));
+        for board in [ALPHA, BETA, GAMMA] {
+            self.rig.boards(|it| {
+                it.size(board, "app-data")
+                    .map(|_| it.overwrite(board, "app-data", &image[..64 << 10]))
+            });
+        }
+        self.back_up("app");
+    }
+
     fn names(&self, guest: &str, path: &str) -> Vec<String> {
         let list = self
             .store()
@@ -166,25 +184,108 @@ fn a_link_cannot_forge_the_size_of_another_file() {
 fn a_containers_files_have_the_paths_that_it_sees() {
     let site = &mut Site::empty("", "");
     let folders = "volumes/%2Fvar%2Flib%2Fdb volumes/%2Fold layer/upper/old layer/upper/etc";
-    site.shell(&format!(
-        "mkdir data; cd data; mkdir -p {folders}; for it in {folders}; do echo $it >$it/file; done; cd ..
-         PATH=$PATH:/usr/sbin:/sbin mke2fs -q -t ext4 -O ^has_journal -N 32 -O ^resize_inode -d data data.img 256k"
-    ));
-    create(&mut site.client, &new_container(&site.rig, "app"));
-    let image = fs::read(site.home.join("data.img")).unwrap();
-    assert!(image[64 << 10..].iter().all(|it| *it == 0));
-    for board in [ALPHA, BETA, GAMMA] {
-        site.rig.boards(|it| {
-            it.size(board, "app-data")
-                .map(|_| it.overwrite(board, "app-data", &image[..64 << 10]))
-        });
-    }
-    site.back_up("app");
+    site.back_up_container_with(folders);
     assert_eq!(site.names("app", "/"), ["etc", "old", "var"]);
     site.get("app", "/", "all").unwrap();
     let read = |path: &str| fs::read_to_string(site.home.join("all").join(path)).unwrap();
     assert_eq!(
         ["var/lib/db/file", "old/file"].map(read),
         ["volumes/%2Fvar%2Flib%2Fdb\n", "layer/upper/old\n"]
+    );
+}
+
+#[test]
+fn the_partitions_that_are_not_read_are_named() {
+    let script =
+        "printf 'label: gpt\\nstart=2048, size=8192\\nstart=12288, size=8192\\nsize=2048\\n' |
+            sfdisk -q disk.img
+        mke2fs -q -t ext4 -d tree -E offset=1048576 disk.img 4M
+        printf LABELONE | dd of=disk.img seek=12289 conv=notrunc
+        printf SWAPSPACE2 | dd of=disk.img bs=1 seek=10489846 conv=notrunc";
+    let site = Site::with_disk(16, script);
+    let expected = "partition 2 of volume data has LVM, which cannot be read";
+    assert_eq!(site.get("db", "empty", "empty").unwrap().unread, [expected]);
+    assert!(
+        site.get("db", "home", "home")
+            .unwrap_err()
+            .message
+            .contains(expected)
+    );
+}
+
+#[test]
+fn times_are_exact_and_a_name_that_the_target_cannot_hold_costs_only_its_file() {
+    // The long names fit the guest's folders, but their path on this machine does not fit the kernel's limit.
+    let script = r#"long=$(printf %0250d 0)
+        echo 1 >tree/empty/old; echo 2 >tree/empty/late; ln -s old tree/empty/link
+        mke2fs -q -t ext4 -I 256 -d tree disk.img
+        (echo cd empty; for n in $(seq 17); do echo mkdir $long; echo cd $long; done) | debugfs -w -f - disk.img
+        printf 'sif empty/%s\n' 'old mtime_lo 0xffffff9c' 'late mtime_lo 5' 'late mtime_hi 29' 'link mtime_lo 9' |
+            debugfs -w -f - disk.img"#;
+    let site = Site::with_disk(16, script);
+    let fetched = site.get("db", "empty", "got").unwrap();
+    assert_eq!((fetched.files, fetched.failed.len()), (2, 1));
+    let time = |name: &str| {
+        site.home
+            .join("got")
+            .join(name)
+            .symlink_metadata()
+            .map(|it| (it.mtime(), it.mtime_nsec()))
+    };
+    assert_eq!(
+        ["old", "late", "link"].map(|it| time(it).unwrap()),
+        [(-100, 0), ((1 << 32) + 5, 7), (9, 0)]
+    );
+}
+
+#[test]
+fn a_folder_is_streamed_as_an_archive_that_names_what_it_lacks() {
+    let site = Site::with_disk(
+        16,
+        ": >tree/srv/photos/12:30; mke2fs -q -t ext4 -d tree disk.img",
+    );
+    let download = |path: &str| {
+        let download = site
+            .store()
+            .open_download(&BrowseRequest::new("db", path.as_ref()))
+            .unwrap();
+        download
+            .write_to(fs::File::create(site.home.join(download.file_name())).unwrap())
+            .unwrap();
+        download.bytes()
+    };
+    assert_eq!([BEACH, "srv/photos"].map(download), [Some(300_000), None]);
+    site.shell(&format!(
+        "cmp beach.jpg tree/{BEACH}; unzip -q photos.zip; cmp photos/best tree/{BEACH}; [ -L photos/best ]
+         [ -f photos/12%3A30 ]; grep -q 'pipe is a device' NOT-INCLUDED.txt"
+    ));
+}
+
+#[test]
+fn a_compose_guests_files_are_found_by_project_and_volume() {
+    let site = &mut Site::empty("", "");
+    let (projects, volumes) = (
+        "volumes/%2Fprojects",
+        "volumes/%2Fvar%2Flib%2Fdocker/volumes",
+    );
+    site.back_up_container_with(&format!(
+        "layer/upper {projects}/shop {projects}/shop_old {volumes}/shop_db/_data"
+    ));
+    let mut request = BrowseRequest::new("app", Path::new("/"));
+    let listed = site.store().list_files(&request).unwrap().projects;
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|it| it.volumes.join(" "))),
+        ["db", ""]
+    );
+    (request.project, request.volume) = (Some("shop".into()), Some("db".into()));
+    site.store().get_files(&request, &site.home, false).unwrap();
+    site.shell("grep -q shop_db db/file");
+    request.volume = Some("typo".into());
+    assert!(
+        site.store()
+            .list_files(&request)
+            .unwrap_err()
+            .message
+            .ends_with("which has db")
     );
 }

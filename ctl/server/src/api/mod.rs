@@ -3,6 +3,7 @@
 //! Most are a few lines that pass a request of the client library to its `plan_…` function. Where that request names
 //! a file, the API has a type of its own that names an image instead.
 
+mod backup_files;
 pub mod backups;
 mod boards;
 mod cluster;
@@ -58,6 +59,7 @@ pub fn routes() -> Vec<Route> {
         boards::routes,
         volumes::routes,
         backups::routes,
+        backup_files::routes,
         images::routes,
         services::routes,
         cluster::routes,

@@ -54,7 +54,10 @@ struct Source {
     /// The newest backup from before this time.
     #[arg(long, value_name = "TIME", conflicts_with = "number")]
     before: Option<TimeSpec>,
-    /// The volume, if several have ext4; by default the first.
+    /// A Compose guest's project. The path then begins in its folder, or with --volume in that volume of it.
+    #[arg(long, value_name = "NAME")]
+    project: Option<String>,
+    /// The guest's volume, if several have ext4; by default the first.
     #[arg(long)]
     volume: Option<String>,
     /// The partition, counted from the start of the volume; by default the largest with ext4.
@@ -74,6 +77,7 @@ impl Source {
                 .as_ref()
                 .map(|it| it.resolve(&LocalTime::now()) / 1000),
         };
+        request.project.clone_from(&self.project);
         request.volume.clone_from(&self.volume);
         request.partition = self.partition;
         request

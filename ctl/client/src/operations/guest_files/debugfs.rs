@@ -57,8 +57,10 @@ pub struct Inode {
     pub permissions: u32,
     /// Its size.
     pub bytes: u64,
-    /// In seconds since 1970.
-    pub modified: u64,
+    /// In seconds since 1970, or before.
+    pub modified: i64,
+    /// The nanoseconds after that.
+    pub modified_ns: u32,
     is_encrypted: bool,
     /// The target of a link that is short enough to be in the inode.
     short_target: Option<Vec<u8>>,
@@ -104,27 +106,44 @@ impl FileSystem {
                      backup as a new guest with --as, and copy the file from there",
                 ));
             }
-            let mut command = this.limited("unlimited", 0);
-            command
-                .arg(find_program("e2fsck")?)
-                .args(["-p", "-E", "journal_only", FILE_NAME]);
-            let status = command
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .status()
-                .map_err(cannot_run)?;
-            this.image.check()?;
-            if status.code().is_none_or(|it| it >= E2FSCK_FAILURE) {
-                return Err(unreadable(format!(
-                    "e2fsck cannot replay its journal, and ends with {status}"
-                ))
-                .map_message(|why| {
-                    text!("{why}. Try an earlier backup, or restore this one with --to")
-                }));
-            }
+            this.replay_journal()?;
         }
         this.image.hide_descriptors();
         Ok(this)
+    }
+
+    fn replay_journal(&self) -> Result<()> {
+        let (mut output, input) = io::pipe().map_err(cannot_run)?;
+        let mut command = self.limited("unlimited", 0);
+        command
+            .arg(find_program("e2fsck")?)
+            .args(["-p", "-E", "journal_only", FILE_NAME]);
+        command
+            .stdout(input.try_clone().map_err(cannot_run)?)
+            .stderr(input);
+        let mut child = command.spawn().map_err(cannot_run)?;
+        // It holds the pipe's other end.
+        drop(command);
+        let mut text = Vec::new();
+        let read = (&mut output)
+            .take(QUOTED_ERROR_BYTES)
+            .read_to_end(&mut text);
+        let drained = read.and_then(|_| io::copy(&mut output, &mut io::sink()));
+        let status = child
+            .wait()
+            .and_then(|it| drained.map(|_| it))
+            .map_err(cannot_run)?;
+        self.image.check()?;
+        if status.code().is_some_and(|it| it < E2FSCK_FAILURE) {
+            return Ok(());
+        }
+        refuse_if_too_old(&text)?;
+        let error = unreadable(format!(
+            "e2fsck cannot replay its journal, and ends with {status}"
+        ));
+        Err(error.map_message(|why| {
+            text!("{why}. Try an earlier backup, or restore this one with --to")
+        }))
     }
 
     fn limited(&self, file_blocks: &str, output_bytes: u64) -> Command {
@@ -189,7 +208,7 @@ impl FileSystem {
             .rewind()
             .and_then(|()| errors.take(QUOTED_ERROR_BYTES).read_to_end(&mut text))
             .map_err(cannot_run)?;
-        Ok(complaint(&text, status))
+        refuse_if_too_old(&text).map(|()| complaint(&text, status))
     }
 
     /// Gives `sink` at most `max_bytes` of an inode's contents, and returns how many it has had.
@@ -293,6 +312,18 @@ impl FileSystem {
     }
 }
 
+/// Fails if e2fsprogs says that it does not know one of the file system's features.
+fn refuse_if_too_old(errors: &[u8]) -> Result<()> {
+    let mut lines = errors.split(|it| *it == b'\n').map(printable);
+    let Some(line) = lines.find(|it| it.contains("unsupported") && it.contains("feature")) else {
+        return Ok(());
+    };
+    Err(Code::Unsupported.error(format!(
+        "this machine's e2fsprogs is too old for the guest's file system ({line}). Install a newer one, or restore the \
+         backup as a new guest with --as"
+    )))
+}
+
 fn cannot_run(error: io::Error) -> Error {
     Code::Failed.error(format!("cannot run e2fsprogs: {error}"))
 }
@@ -328,13 +359,21 @@ fn parse_inode(number: u32, text: &[u8]) -> Option<Inode> {
     };
     let bytes: u64 = field("Size:")?.parse().ok()?;
     let target = after(text, b"\nFast link dest: \"");
+    // An inode of more than 128 bytes has a second word, with two more bits of seconds below the nanoseconds.
+    let mut time = after(text, b"mtime: 0x")?
+        .split(|it| *it == b' ')
+        .next()?
+        .split(|it| *it == b':');
+    let mut word = || u32::from_str_radix(std::str::from_utf8(time.next()?).ok()?, 16).ok();
+    let (seconds, extra) = (word()?.cast_signed(), word().unwrap_or(0));
     Some(Inode {
         number,
         kind,
         permissions: u32::from_str_radix(field("Mode:")?, 8).ok()? & 0o777,
         bytes,
         is_encrypted: u32::from_str_radix(field("Flags: 0x")?, 16).ok()? & ENCRYPTED_FLAG != 0,
-        modified: u32::from_str_radix(field("mtime: 0x")?, 16).ok()?.into(),
+        modified: i64::from(seconds) + (i64::from(extra & 3) << 32),
+        modified_ns: (extra >> 2).min(999_999_999),
         short_target: target
             .filter(|_| kind == FileKind::Link)
             .and_then(|it| it.get(..bytes as usize))

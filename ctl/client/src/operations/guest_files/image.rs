@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use cluster_proto::service::volume_stream::is_zero;
 use hearth_pack::content::ReadAt;
 use hearth_pack::{DiskImage, boot};
 
@@ -210,6 +211,40 @@ impl Partition {
     }
 }
 
+/// A place in a volume that has something else than ext4 or swap space.
+pub struct ForeignPartition {
+    /// As for a [`Partition`].
+    pub number: usize,
+    /// What it has, such as "LVM".
+    pub kind: &'static str,
+}
+
+/// The offsets and bytes by which the contents of a partition are known. Swap space has no files, and so no name.
+const SIGNATURES: [(usize, &[u8], Option<&str>); 10] = [
+    (512, b"LABELONE", Some("LVM")),
+    (0, b"LUKS\xba\xbe", Some("LUKS encryption")),
+    (0, b"XFSB", Some("XFS")),
+    (0x1_0040, b"_BHRfS_M", Some("Btrfs")),
+    (3, b"NTFS    ", Some("NTFS")),
+    (0x36, b"FAT1", Some("FAT")),
+    (0x52, b"FAT32", Some("FAT")),
+    (4086, b"SWAPSPACE2", None),
+    (16_374, b"SWAPSPACE2", None),
+    (65_526, b"SWAPSPACE2", None),
+];
+/// How much of a partition's start is looked at. ZFS leaves the first 16 KiB blank.
+const PROBED_BYTES: usize = 128 << 10;
+
+fn foreign_kind(start: &[u8]) -> Option<&'static str> {
+    let known = SIGNATURES
+        .iter()
+        .find(|(offset, bytes, _)| start[*offset..].starts_with(bytes));
+    known.map_or(
+        (!is_zero(start)).then_some("something else than ext4"),
+        |it| it.2,
+    )
+}
+
 /// A volume that is to be read. Clones share its cache.
 #[derive(Clone)]
 pub struct SharedVolume(Arc<Mutex<Volume>>);
@@ -241,25 +276,48 @@ impl SharedVolume {
         result.map_err(|error| io::Error::other(volume.failure.insert(error).clone()))
     }
 
-    /// Finds its ext4 file systems.
-    pub fn partitions(&self) -> Result<Vec<Partition>> {
+    /// Finds its ext4 file systems, and the other places that may have files.
+    pub fn partitions(&self) -> Result<(Vec<Partition>, Vec<ForeignPartition>)> {
         let bytes = self.lock().bytes();
-        let offsets = boot::volume_offsets(&mut DiskImage::from_reader(
+        let table = boot::partition_table(&mut DiskImage::from_reader(
             FILE_NAME,
             bytes,
             Box::new(self.clone()),
         ));
-        let mut found = Vec::new();
-        for (number, offset) in offsets.into_iter().enumerate().filter(|it| it.1 < bytes) {
-            let mut block = [0; 1024];
-            self.lock().read(&mut block, offset + SUPERBLOCK_OFFSET)?;
-            found.extend(Superblock::parse(&block).map(|superblock| Partition {
-                number,
+        let (mut found, mut foreign) = (Vec::new(), Vec::new());
+        for (number, &offset) in table.offsets.iter().enumerate().filter(|it| *it.1 < bytes) {
+            let end = table
+                .offsets
+                .get(number + 1)
+                .map_or(bytes, |it| bytes.min(*it));
+            let mut start = vec![0; PROBED_BYTES];
+            self.lock().read(
+                &mut start[..(end - offset).min(PROBED_BYTES as u64) as usize],
                 offset,
-                superblock,
-            }));
+            )?;
+            let is_table = number == 0 && (table.offsets.len() > 1 || table.has_logical_partitions);
+            match start[SUPERBLOCK_OFFSET as usize..]
+                .first_chunk()
+                .and_then(Superblock::parse)
+            {
+                Some(superblock) => found.push(Partition {
+                    number,
+                    offset,
+                    superblock,
+                }),
+                None if is_table => {}
+                None => foreign
+                    .extend(foreign_kind(&start).map(|kind| ForeignPartition { number, kind })),
+            }
         }
-        self.lock().failure.clone().map_or(Ok(found), Err)
+        foreign.extend(table.has_logical_partitions.then_some(ForeignPartition {
+            number: 0,
+            kind: "an extended partition",
+        }));
+        self.lock()
+            .failure
+            .clone()
+            .map_or(Ok((found, foreign)), Err)
     }
 }
 

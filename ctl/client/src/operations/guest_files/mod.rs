@@ -14,7 +14,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use debugfs::{FileSystem, FolderEntry, Inode, MAX_FOLDER_ENTRIES, unreadable};
-pub use image::{FILE_NAME, Image, Partition, SEGMENT_BYTES, Segments, SharedVolume};
+pub use image::{
+    FILE_NAME, ForeignPartition, Image, Partition, SEGMENT_BYTES, Segments, SharedVolume,
+};
 pub(crate) use live::read_folder;
 pub use tree::{Node, Tree};
 

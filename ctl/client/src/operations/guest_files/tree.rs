@@ -106,7 +106,8 @@ impl Tree {
         Ok(Self { volumes, ..tree })
     }
 
-    pub(super) fn children_at(&self, path: &[u8]) -> Result<Vec<FolderEntry>> {
+    /// The entries of the folder at a path, or none if there is no such folder.
+    pub fn children_at(&self, path: &[u8]) -> Result<Vec<FolderEntry>> {
         let found = self
             .find(path)?
             .filter(|it| it.entry.kind == FileKind::Folder);
