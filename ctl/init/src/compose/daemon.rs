@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::docker::{Daemon, Docker, SOCKET, lines};
 use super::store::Stage;
 use super::update::{Obstacle, Update, Verdict};
-use super::{Engine, gate};
+use super::{Engine, containerd, gate};
 use crate::storage::tree::if_present;
 use crate::support::{Context as _, spawn};
 
@@ -62,31 +62,38 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     engine.warn(set_time_zone());
     engine.warn(fs::write(HUGE_PAGES, "never").context("switch huge pages off"));
     engine.warn(repair_logs(CONTAINERS.as_ref()));
-    let settings = engine.shared.join("daemon.json");
-    let own = if_present(fs::read(DOCKER_SETTINGS))?;
-    fs::write(&settings, docker_settings(own.as_deref())?.to_string())?;
+    let settings_file = engine.shared.join("daemon.json");
+    let settings = docker_settings(if_present(fs::read(DOCKER_SETTINGS))?.as_deref())?;
+    fs::write(&settings_file, settings.to_string())?;
     if engine.trial()?.is_some() {
         close_ports()?;
     }
+    let mut containerd = containerd::start(&engine.shared, &settings)?;
     let mut dockerd = Command::new("dockerd")
         .arg("--config-file")
-        .arg(settings)
+        .arg(settings_file)
         .stderr(Stdio::piped())
         .spawn()
         .context("run dockerd")?;
-    let pid = Pid::from_child(&dockerd);
+    let (pid, containerd_pid) = (Pid::from_child(&dockerd), Pid::from_child(&containerd));
     // Docker has not inherited this. If memory runs out, a service is the one to go.
     let signals = SigSet::from(Signal::SIGTERM);
     signals.thread_block()?;
     fs::write("/proc/self/oom_score_adj", "-900")?;
-    fs::write(format!("/proc/{}/oom_score_adj", dockerd.id()), "-500")?;
 
     let (sender, events) = mpsc::channel();
-    let (log, said) = (dockerd.stderr.take().expect("it is piped"), sender.clone());
-    spawn(move || {
-        lines(log)
-            .filter(|it| !NOISE.iter().any(|noise| it.contains(noise)))
-            .try_for_each(|it| said.send(Event::Said(it)))
+    for child in [&mut containerd, &mut dockerd] {
+        fs::write(format!("/proc/{}/oom_score_adj", child.id()), "-500")?;
+        let (log, said) = (child.stderr.take().expect("it is piped"), sender.clone());
+        spawn(move || {
+            lines(log)
+                .filter(|it| !NOISE.iter().any(|noise| it.contains(noise)))
+                .try_for_each(|it| said.send(Event::Said(it)))
+        })?;
+    }
+    post_when_done(&sender, move || {
+        let status = containerd.wait().ok()?;
+        Some(Event::Failed(format!("containerd has ended ({status})")))
     })?;
     post_when_done(&sender, move || signals.wait().ok().map(|_| Event::Stop))?;
     post_when_done(&sender, move || {
@@ -116,6 +123,7 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     while let Ok(Event::Said(line)) = events.recv_timeout(LAST_WORDS_TIMEOUT) {
         eprintln!("{line}");
     }
+    let _ = kill_process(containerd_pid, rustix::process::Signal::TERM);
     // It comes last, so that `hearth why` shows it.
     failure.iter().for_each(|it| eprintln!("{it}"));
     Ok(u8::from(!has_succeeded || failure.is_some()))
@@ -315,6 +323,7 @@ pub(super) fn docker_settings(own: Option<&[u8]>) -> io::Result<Value> {
         settings[key] = value;
     }
     settings["hosts"] = json!([format!("unix://{SOCKET}")]);
+    settings["containerd"] = containerd::SOCKET.into();
     Ok(settings)
 }
 

@@ -10,6 +10,7 @@
 
 mod changes;
 mod checks;
+mod containerd;
 mod daemon;
 mod docker;
 mod down;

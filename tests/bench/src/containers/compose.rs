@@ -15,15 +15,16 @@ use crate::measure::Measured;
 
 const NAME: &str = "bench-compose";
 const KEYS: [&str; 2] = ["engine_mib", "restart_overhead"];
-const EXTRA_KEYS: [&str; 3] = ["init_s", "dockerd_s", "answer_s"];
+const EXTRA_KEYS: [&str; 3] = ["init_s", "docker_s", "answer_s"];
 const TIMEOUT: Duration = Duration::from_mins(30);
 /// By then the start's garbage is collected, and all services count as up.
 const IDLE: Duration = Duration::from_secs(30);
 const AVAILABLE_KIB: &str = "awk '/MemAvailable/ { print $2 }' /proc/meminfo";
-/// Prints three uptimes in seconds: when the kernel ran the init, when dockerd was forked, and the first answer.
+/// Prints three uptimes in seconds: when the kernel ran the init, when Docker began with containerd, and the
+/// first answer.
 const TIMES: &str = r#"
     dmesg | sed -n 's/^\[ *\([0-9.]*\)\] Run \/init .*/\1/p'
-    awk '{ print $22 / 100 }' "/proc/$(cat /run/docker.pid)/stat"
+    cat /proc/[0-9]*/stat 2>/dev/null | awk '$2 == "(containerd)" { print $22 / 100 }'
     cat /projects/idle/times/answered"#;
 
 /// Measures both figures, in a second process that has the network for a registry.
