@@ -1,10 +1,11 @@
-//! Starts containerd for Docker. Left to itself, dockerd gives containerd 15 s, which a busy board can exceed.
+//! Runs containerd for Docker. Left to itself, dockerd gives containerd 15 s to start, which a busy board can exceed.
 
+use std::io::{self, PipeWriter};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{fs, thread};
 
 use serde_json::Value;
 
@@ -15,30 +16,57 @@ pub const SOCKET: &str = "/var/run/docker/containerd/containerd.sock";
 const STATE: &str = "/var/run/docker/containerd/daemon";
 const DEFAULT_DATA_ROOT: &str = "/var/lib/docker";
 const SETTINGS: &str = "version = 2\ndisabled_plugins = [\"io.containerd.grpc.v1.cri\"]\n";
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns when containerd accepts connections. Its log is the child's piped stderr.
-pub fn start(folder: &Path, docker_settings: &Value) -> io::Result<Child> {
-    let setting = |key, default| docker_settings[key].as_str().unwrap_or(default);
-    let settings = folder.join("containerd.toml");
-    fs::write(&settings, SETTINGS)?;
-    let mut child = Command::new("containerd")
-        .arg("--config")
-        .arg(settings)
-        .arg("--root")
-        .arg(Path::new(setting("data-root", DEFAULT_DATA_ROOT)).join("containerd/daemon"))
-        .args(["--state", STATE, "--address", SOCKET])
-        .args(["--log-level", setting("log-level", "error")])
-        .stderr(Stdio::piped())
-        .spawn()
-        .context("run containerd")?;
-    while UnixStream::connect(SOCKET).is_err() {
-        if child.try_wait()?.is_some() {
-            let log = child.wait_with_output()?.stderr;
-            let log = String::from_utf8_lossy(&log);
-            return Err(io::Error::other(format!("{log}containerd has not started")));
-        }
-        thread::sleep(POLL_INTERVAL);
+pub struct Containerd {
+    command: Command,
+    child: Child,
+}
+
+impl Containerd {
+    /// Its settings are written into `folder`.
+    pub fn start(folder: &Path, docker_settings: &Value, log: PipeWriter) -> io::Result<Self> {
+        let setting = |key: &str| docker_settings[key].as_str().filter(|it| !it.is_empty());
+        let data_root = Path::new(setting("data-root").unwrap_or(DEFAULT_DATA_ROOT));
+        let settings = folder.join("containerd.toml");
+        fs::write(&settings, SETTINGS)?;
+        let mut command = Command::new("containerd");
+        command
+            .arg("--config")
+            .arg(settings)
+            .arg("--root")
+            .arg(data_root.join("containerd/daemon"))
+            .args(["--state", STATE, "--address", SOCKET])
+            .args(["--log-level", setting("log-level").unwrap_or("info")])
+            .stderr(log);
+        let child = spawn_daemon(&mut command)?;
+        Ok(Self { command, child })
     }
+
+    /// Whether it accepts connections. Fails if it has ended.
+    pub fn is_ready(&mut self) -> io::Result<bool> {
+        match self.child.try_wait()? {
+            Some(status) => Err(io::Error::other(format!("containerd has ended ({status})"))),
+            None => Ok(UnixStream::connect(SOCKET).is_ok()),
+        }
+    }
+
+    /// Starts it again whenever it ends, which the services outlive. Returns only if it cannot.
+    pub fn keep_running(mut self) -> io::Result<()> {
+        loop {
+            self.child.wait()?;
+            thread::sleep(RESTART_DELAY);
+            self.child = spawn_daemon(&mut self.command)?;
+        }
+    }
+}
+
+/// Starts one of Docker's daemons. If memory runs out, a service is the one to go.
+pub fn spawn_daemon(command: &mut Command) -> io::Result<Child> {
+    let name = command.get_program().to_owned();
+    let child = command
+        .spawn()
+        .context(format_args!("run {}", name.display()))?;
+    fs::write(format!("/proc/{}/oom_score_adj", child.id()), "-500")?;
     Ok(child)
 }

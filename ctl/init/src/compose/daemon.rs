@@ -15,10 +15,11 @@ use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
 
+use super::containerd::{self, Containerd, spawn_daemon};
 use super::docker::{Daemon, Docker, SOCKET, lines};
 use super::store::Stage;
 use super::update::{Obstacle, Update, Verdict};
-use super::{Engine, containerd, gate};
+use super::{Engine, gate};
 use crate::storage::tree::if_present;
 use crate::support::{Context as _, spawn};
 
@@ -68,32 +69,32 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     if engine.trial()?.is_some() {
         close_ports()?;
     }
-    let mut containerd = containerd::start(&engine.shared, &settings)?;
-    let mut dockerd = Command::new("dockerd")
-        .arg("--config-file")
-        .arg(settings_file)
-        .stderr(Stdio::piped())
-        .spawn()
-        .context("run dockerd")?;
-    let (pid, containerd_pid) = (Pid::from_child(&dockerd), Pid::from_child(&containerd));
-    // Docker has not inherited this. If memory runs out, a service is the one to go.
+    let started = Instant::now();
+    let containerd = start_containerd(&engine, &settings, started)?;
+    let mut dockerd = spawn_daemon(
+        Command::new("dockerd")
+            .arg("--config-file")
+            .arg(settings_file)
+            .stderr(Stdio::piped()),
+    )?;
+    let pid = Pid::from_child(&dockerd);
+    // Docker has inherited neither of these.
     let signals = SigSet::from(Signal::SIGTERM);
     signals.thread_block()?;
     fs::write("/proc/self/oom_score_adj", "-900")?;
 
     let (sender, events) = mpsc::channel();
-    for child in [&mut containerd, &mut dockerd] {
-        fs::write(format!("/proc/{}/oom_score_adj", child.id()), "-500")?;
-        let (log, said) = (child.stderr.take().expect("it is piped"), sender.clone());
-        spawn(move || {
-            lines(log)
-                .filter(|it| !NOISE.iter().any(|noise| it.contains(noise)))
-                .try_for_each(|it| said.send(Event::Said(it)))
-        })?;
-    }
+    let (log, said) = (dockerd.stderr.take().expect("it is piped"), sender.clone());
+    spawn(move || {
+        lines(log)
+            .filter(|it| !is_noise(it))
+            .try_for_each(|it| said.send(Event::Said(it)))
+    })?;
     post_when_done(&sender, move || {
-        let status = containerd.wait().ok()?;
-        Some(Event::Failed(format!("containerd has ended ({status})")))
+        containerd
+            .keep_running()
+            .err()
+            .map(|it| Event::Failed(it.to_string()))
     })?;
     post_when_done(&sender, move || signals.wait().ok().map(|_| Event::Stop))?;
     post_when_done(&sender, move || {
@@ -102,7 +103,7 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
         ))
     })?;
     post_when_done(&sender, move || {
-        supervise(&Arc::new(engine))
+        supervise(&Arc::new(engine), started)
             .err()
             .map(|it| Event::Failed(it.to_string()))
     })?;
@@ -123,10 +124,55 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     while let Ok(Event::Said(line)) = events.recv_timeout(LAST_WORDS_TIMEOUT) {
         eprintln!("{line}");
     }
-    let _ = kill_process(containerd_pid, rustix::process::Signal::TERM);
     // It comes last, so that `hearth why` shows it.
     failure.iter().for_each(|it| eprintln!("{it}"));
     Ok(u8::from(!has_succeeded || failure.is_some()))
+}
+
+fn is_noise(line: &str) -> bool {
+    NOISE.iter().any(|it| line.contains(it))
+}
+
+/// Returns when containerd accepts connections.
+fn start_containerd(
+    engine: &Engine<Daemon>,
+    settings: &Value,
+    started: Instant,
+) -> io::Result<Containerd> {
+    let (log, input) = io::pipe()?;
+    spawn(move || {
+        // A thread that left SIGTERM unblocked would let it end the program before the services have stopped.
+        let blocked = SigSet::from(Signal::SIGTERM).thread_block();
+        blocked.map(|()| {
+            lines(log)
+                .filter(|it| !is_noise(it))
+                .for_each(|it| eprintln!("{it}"))
+        })
+    })?;
+    let mut containerd = Containerd::start(&engine.shared, settings, input)?;
+    wait_for_start(engine, started, || containerd.is_ready())
+        .inspect_err(|_| thread::sleep(LAST_WORDS_TIMEOUT))?;
+    Ok(containerd)
+}
+
+/// Only a trial limits the wait.
+fn wait_for_start(
+    engine: &Engine<Daemon>,
+    started: Instant,
+    mut is_ready: impl FnMut() -> io::Result<bool>,
+) -> io::Result<()> {
+    let timeout = engine
+        .trial()?
+        .map_or(Duration::MAX, |it| Duration::from_secs(it.timeout_s));
+    while !is_ready()? {
+        if started.elapsed() > timeout {
+            return Err(io::Error::other(format!(
+                "Docker has not started in time\n{WAYS_OUT}"
+            )));
+        }
+        thread::sleep(START_INTERVAL);
+    }
+    Ok(())
 }
 
 fn post_when_done(
@@ -138,19 +184,8 @@ fn post_when_done(
 }
 
 /// Reports the services' state. It returns only if a trial fails, or a thread cannot start.
-fn supervise(engine: &Arc<Engine<Daemon>>) -> io::Result<()> {
-    let started = Instant::now();
-    let timeout = engine
-        .trial()?
-        .map_or(Duration::MAX, |it| Duration::from_secs(it.timeout_s));
-    while !engine.docker.is_running() {
-        if started.elapsed() > timeout {
-            return Err(io::Error::other(format!(
-                "Docker has not started in time\n{WAYS_OUT}"
-            )));
-        }
-        thread::sleep(START_INTERVAL);
-    }
+fn supervise(engine: &Arc<Engine<Daemon>>, started: Instant) -> io::Result<()> {
+    wait_for_start(engine, started, || Ok(engine.docker.is_running()))?;
     let mut trial = engine.begin()?;
 
     let (sender, changes) = mpsc::sync_channel(1);

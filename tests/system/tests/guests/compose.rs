@@ -279,6 +279,19 @@ fn a_project_keeps_its_images_and_data_while_it_is_down() {
             &["always"],
         );
 
+        // The service outlives containerd, which comes back.
+        let succeeds = |script| {
+            let words = ["guest", "exec", "apps", "--", "sh", "-c", script];
+            cluster.run(&words).status.success()
+        };
+        let started_at = || docker("inspect --format={{.State.StartedAt}} notes-cache-1");
+        let before = started_at();
+        assert!(succeeds(
+            "kill -9 $(grep -lx containerd /proc/[0-9]*/comm | cut -d/ -f3)"
+        ));
+        assert!(cluster.until(TIMEOUT, || succeeds("docker exec notes-cache-1 true")));
+        assert_eq!(started_at(), before);
+
         // The tag is respelled, and a volume that the project has created becomes external and unused. Docker itself
         // would spare the anonymous volume once a new container has inherited it.
         hearth(cluster, "compose apps down notes --yes");
