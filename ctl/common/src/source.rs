@@ -196,6 +196,20 @@ mod tests {
     }
 
     #[test]
+    fn a_file_beyond_the_limit_is_refused_and_an_endless_one_too() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(MAX_FILE_BYTES).unwrap();
+        assert_eq!(
+            read_bytes(file.path()).unwrap().len() as u64,
+            MAX_FILE_BYTES
+        );
+        file.as_file().set_len(3 << 30).unwrap();
+        for path in [file.path(), Path::new("/dev/zero")] {
+            assert_eq!(read(path).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        }
+    }
+
+    #[test]
     fn a_problem_is_quoted_with_its_place() {
         let source = Source {
             path: "a.toml".into(),

@@ -188,6 +188,29 @@ fn status_complains_when_clients_cannot_use_a_service() {
 }
 
 #[test]
+fn a_guest_does_not_get_an_address_that_another_has_by_dhcp() {
+    let boards = cluster();
+    boards.eventually(&["guest", "list"], |it| {
+        named(it, "guests", "two")["addresses"][0]["source"] == "learned"
+    });
+    let path = boards.path("cluster.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let newcomer = "[[guest]]\nname = 'new'\nmemory = 16\nkernel = 'kernel'\n[[guest.nic]]\naddress = '10.7.0.22/24'\n";
+    for edited in [
+        text.clone() + newcomer,
+        text.replace("10.7.0.21", "10.7.0.22"),
+    ] {
+        std::fs::write(&path, edited).unwrap();
+        expect(&boards, 3, "apply --yes", "two already uses 10.7.0.22");
+    }
+    // A guest may keep the address that it has.
+    let two = "name = 'two'\nmemory = 16\nkernel = 'kernel'\n[[guest.nic]]\n";
+    let fixed = text.replace(two, &format!("{two}address = '10.7.0.22/24'"));
+    std::fs::write(&path, fixed).unwrap();
+    expect(&boards, 0, "apply --yes --restart", "two");
+}
+
+#[test]
 fn a_service_is_checked_before_it_is_created() {
     let boards = cluster();
     let list = boards.eventually(&["guest", "list"], |it| {

@@ -195,6 +195,21 @@ fn a_containers_files_have_the_paths_that_it_sees() {
 }
 
 #[test]
+fn a_feature_that_e2fsprogs_does_not_know_is_not_damage() {
+    // With the first, debugfs meets it. With the second, e2fsck does.
+    for features in ["FEATURE_I31", "FEATURE_I31 needs_recovery"] {
+        let script = format!(
+            "mke2fs -q -t ext4 -d tree disk.img; debugfs -w -R 'feature {features}' disk.img"
+        );
+        let error = Site::with_disk(16, &script)
+            .get("db", "srv", "srv")
+            .unwrap_err();
+        assert_eq!(error.code, Code::Unsupported, "{error}");
+        assert!(error.message.contains("e2fsprogs is too old"), "{error}");
+    }
+}
+
+#[test]
 fn the_partitions_that_are_not_read_are_named() {
     let script =
         "printf 'label: gpt\\nstart=2048, size=8192\\nstart=12288, size=8192\\nsize=2048\\n' |
