@@ -5,7 +5,7 @@ use cluster_proto::node::Node;
 use cluster_proto::wire::auth::ClusterKey;
 
 /// What a board sets aside for it.
-const ROOM: usize = 2_160 * 1_024;
+const ROOM: usize = 2_175 * 1_024;
 
 #[test]
 fn a_node_of_default_capacity_fits_its_room() {

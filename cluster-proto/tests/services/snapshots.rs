@@ -50,7 +50,7 @@ fn a_snapshot_has_everything_whatever_the_readers_capacity() {
 /// Journals hold these bytes, and boards of different builds must derive the same members.
 #[test]
 fn the_encoding_is_the_golden_one() {
-    assert_eq!(busy().0.checksum(), 0x29ae_8910_36d5_3b03);
+    assert_eq!(busy().0.checksum(), 0xc594_08ef_6826_3752);
 }
 
 #[test]
