@@ -45,7 +45,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "admin",
         false,
         "apply upgrade convert_disks reform replace_board renew_key finish_key remove_volume import_volume force_copy \
-         fetch_image restore_backup_as \
+         fetch_image restore_backup_as adopt_backups list_backup_files download_backup_file \
          prune_backups forget_backups get_settings set_up_backups turn_off_backups set_up_notifications \
          remove_notifications test_notifications list_tokens create_token revoke_token update_container_group",
     ),
