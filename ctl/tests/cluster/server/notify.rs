@@ -56,7 +56,7 @@ impl Hook {
                 }
                 let _ = write!(
                     reader.get_mut(),
-                    "HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n"
+                    "HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
                 );
             }
         });
