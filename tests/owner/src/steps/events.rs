@@ -313,7 +313,7 @@ pub fn lose_folder(owner: &mut Owner) -> Outcome {
         .terminal
         .record("the folder is lost, except for its keys");
     let (cluster, before) = (folder::cluster_name(), Facts::read());
-    // A kernel comes back only if a guest has used it. `upgrade` and `board add` also store edits that were not applied.
+    // A kernel comes back only if a guest has used it. `upgrade` and `board add` also store unapplied edits.
     let has_unapplied_table = folder::has("group", "pool") && before.groups.is_empty()
         || (folder::guest_names().iter()).any(|it| before.guest(it).is_none());
     owner.folder.lose();
